@@ -221,6 +221,27 @@ def test_a_failure_that_another_finding_of_its_kind_may_explain_names_that_findi
     assert outcome.answer == "still fails" and "finding 2 (lost-write) has the same kind" in outcome.evidence
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("measured", [LOST, STALE], ids=["the title's kind", "the other kind"])
+@pytest.mark.parametrize(
+    ("new", "answer"),
+    [
+        (never, "fixed"),
+        (every(1, STALE), "cannot tell"),
+        (every(9, STALE), "cannot tell"),
+        (every(1, STALE, LOST), "still fails"),
+        (every(1, STALE, CRASH), "still fails"),
+        (lambda trial, kinds: [LOST if trial.seed % 7 == 6 else STALE], "still fails"),
+    ],
+)
+def test_an_anomaly_that_was_also_seen_is_neither_a_fix_nor_a_failure(measured, new, answer, tmp_path):
+    finding = listed(LOST, 1, [STALE])
+    subject = stored(tmp_path, Scope.of(measured, finding, Listing((finding,)), LOST.anomaly))
+    ((evidence, _),) = Host(new, old=every(1, LOST, STALE)).verify(subject)
+    assert evidence.answer == answer
+    assert ("nonlinearizable, which the search listed" in evidence.describe()) == (answer == "cannot tell")
+
+
 def test_a_build_that_fails_at_once_needs_no_run_of_the_old_one(tmp_path):
     host = Host(every(1, LOST))
     assert host.verify(stored(tmp_path, scope_among()))[0].evidence.answer == "still fails"

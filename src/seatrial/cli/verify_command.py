@@ -155,6 +155,7 @@ def _verify(subject: Subject, bench: Bench, progress: VerifyProgress) -> Verific
             replace(bench, has_time=progress.has_time),
             counts=subject.scope.counts,
             is_related=subject.scope.is_related,
+            is_ambiguous=subject.scope.is_ambiguous,
             anomalies=subject.scope.anomalies,
             name_of=subject.scope.name_of,
             draw=similar_rounds(subject.trial, subject.kinds) or similar_trials(subject.trial, subject.kinds),
@@ -168,9 +169,10 @@ def _note(text: str) -> None:
 
 
 def _outcome_of(subject: Subject, verified: _Verified, place: Path) -> _Outcome:
-    """Return the result for one finding. A run that still fails is moved to `place`."""
+    """Return the result for one finding. A run that still fails, or may do so, is moved to `place`."""
     verification = verified.evidence
-    kept = verification.failure and keep_run(verification.failure, place)
+    failed = verification.failure or verification.ambiguous
+    kept = failed and keep_run(failed, place)
     budget = budget_option(verified.needed_s) if verified.needed_s else "a longer --budget"
     evidence = verification.describe(with_other_findings=False, more_time=budget)
     anomaly = verification.problem.signature.anomaly if verification.problem else ""
@@ -197,6 +199,7 @@ def _other_findings(verification: Verification, scope: Scope) -> list[_OtherFind
     """Return the findings that runs have met, apart from the new ones, which are reported by themselves."""
     discovered = {signature for run in verification.discoveries.values() for signature in run.signatures}
     new = {scope.name_of(signature) for signature in discovered if not scope.is_of_other_finding(signature)}
+    new |= {scope.name_of(one) for one in scope.related if not scope.is_of_other_finding(one)}  # The evidence has them.
     compared = {other.name: other.describe() for other in verification.comparison.findings}
     findings = []
     for name, runs in verification.met.most_common():

@@ -33,28 +33,32 @@ class Scope:
 
     Attributes:
         signature: The one that the finding's script has shown most often.
-        anomalies: The kinds of anomaly that its title names. Any problem of such a kind stands against a fix.
+        anomalies: Its kind of anomaly, and that of `signature`. Any problem of such a kind stands against a fix.
+        titled: The kind of anomaly that its title names.
         related: The further signatures under which the search has seen it.
         others: The names of the other findings and of the accepted ones, by their signatures.
     """
 
     signature: Signature
     anomalies: Collection[str]
+    titled: str
     related: Collection[Signature] = ()
     others: Mapping[Signature, str] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, signature: Signature, finding: ListedFinding | None, listing: Listing) -> Scope:
+    def of(cls, signature: Signature, finding: ListedFinding | None, listing: Listing, titled: str = "") -> Scope:
         """Return the scope of a signature. `finding` is the entry of the listing that has it, if there is one."""
+        titled = titled or signature.anomaly
         others: dict[Signature, str] = {}
         for other in (*listing.accepted, *listing.findings):
             if other is not finding:
                 name = _name_of(other, is_accepted=other in listing.accepted)
                 others |= {one.signature: name for one in (other, *other.related)}
         if finding is None:
-            return cls(signature=signature, anomalies={signature.anomaly}, others=others)
+            return cls(signature=signature, anomalies={signature.anomaly, titled}, titled=titled, others=others)
         related = {one.signature for one in (finding, *finding.related)}
-        return cls(signature=signature, anomalies={signature.anomaly, finding.anomaly}, related=related, others=others)
+        anomalies = {signature.anomaly, finding.anomaly, titled}
+        return cls(signature=signature, anomalies=anomalies, titled=titled, related=related, others=others)
 
     def other_finding_with(self, signature: Signature) -> str:
         """Return the name of the other finding that has this signature, or ""."""
@@ -81,6 +85,12 @@ class Scope:
         if any(signature.anomaly in self.anomalies for signature in problem.signatures):
             return True
         return not any(map(self.is_of_other_finding, problem.signatures))
+
+    def is_ambiguous(self, problem: Problem) -> bool:
+        """Return whether the search has listed a problem under the finding, but the title names another kind."""
+        if any(signature.anomaly == self.titled for signature in problem.signatures):
+            return False
+        return any(signature in self.related for signature in problem.signatures)
 
     def is_related(self, problem: Problem) -> bool:
         """Return whether a problem may be the same bug: it does the same harm, to the statuses or else to clients."""
@@ -157,7 +167,7 @@ def subjects_in(directory: Path, anomaly: str | None, changes: Mapping[str, Any]
         kinds = dict.fromkeys(kind for fault in Prepared.of(trial).plan.faults for kind in fault.kinds)
         return Subject(
             title=title or signatures[0].describe(),
-            scope=Scope.of(_most_frequent(signatures, run), finding, listing),
+            scope=Scope.of(_most_frequent(signatures, run), finding, listing, signatures[0].anomaly),
             run=run,
             trial=trial,
             kinds=listing.requested_faults or kinds,

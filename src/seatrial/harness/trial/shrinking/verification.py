@@ -94,6 +94,7 @@ class Verification:
         obstacle: The reason why no number of passes shows a fix, if there is one.
         others: The problems that were seen, but do not count.
         discoveries: The first drawn trial with each problem that is neither known nor related to the finding.
+        ambiguous: The first run whose problems may be a second bug or what is left of this one. It rules out a fix.
         failure: The run that had `problem`, which ended the verification.
     """
 
@@ -125,6 +126,7 @@ class Verification:
     obstacle: str = ""
     others: set[Signature] = field(default_factory=set)
     discoveries: dict[Signature, Attempt] = field(default_factory=dict)
+    ambiguous: Attempt | None = None
     failure: Attempt | None = None
     problem: Problem | None = None
     is_failure_a_variation: bool = False
@@ -210,6 +212,14 @@ class Verification:
             self.weakness = _listed(shortfalls)
         else:
             self._add_pass(run)
+
+    def add_ambiguous(self, attempt: Attempt, problem: Problem) -> None:
+        if self.ambiguous is None:
+            self.ambiguous = attempt
+            self.obstacle = (
+                f"a run gave {problem.signature.describe()}, which the search listed under this finding, and which may "
+                f"be a second bug or what is left of this one: {problem.message}"
+            )
 
     def _add_pass(self, run: RunSummary) -> None:
         omitted = omissions_of(run, self.before.baseline)

@@ -65,6 +65,7 @@ def verifying(
     *,
     counts: Callable[[Problem], bool] = lambda _: True,
     is_related: Callable[[Problem], bool] | None = None,
+    is_ambiguous: Callable[[Problem], bool] = lambda _: False,
     anomalies: Collection[str] = (),
     name_of: Callable[[Signature], str] = Signature.describe,
     draw: Callable[[int], Trial] | None = None,
@@ -79,6 +80,8 @@ def verifying(
         counts: Returns whether a problem does that. A run with only other problems neither passes nor fails.
         is_related: Returns whether it may be the same bug. If not, and a drawn trial has it, it is a discovery.
             By default, the problems that count may be.
+        is_ambiguous: Returns whether a problem that counts may as well be a second bug. A run with only such problems
+            rules out a fix, but the wait continues, because a later run may show that the finding still fails.
         anomalies: The finding's own. Without the edition of their check, they recur only as warnings.
         name_of: Returns the name of the finding to which a problem that does not count belongs.
         draw: Returns the trial of a search with this number and the same settings.
@@ -110,10 +113,12 @@ def verifying(
             problems = sorted(filter(counts, attempt.problems), key=lambda one: (one.signature.rank, one.signature))
             if problems and form is Form.DRAWN and (yield from _is_another_bug(attempt, trial, limits, recurs)):
                 evidence.discoveries.setdefault(problems[0].signature, attempt)
-            elif problems:
-                evidence.problem = next((one for one in problems if is_of_kind(one, anomalies)), problems[0])
+            elif clear := [one for one in problems if not is_ambiguous(one)]:
+                evidence.problem = next((one for one in clear if is_of_kind(one, anomalies)), clear[0])
                 evidence.failure, evidence.is_failure_a_variation = attempt, form.is_variation
                 return evidence
+            elif problems:
+                evidence.add_ambiguous(attempt, problems[0])
             if unconfirmed := _unconfirmed_among(anomalies, attempt.summary):
                 evidence.obstacle = f"{unconfirmed}; try --jobs 1"
             if warnings := [one for one in attempt.summary.edition_warnings if one.signature.anomaly in anomalies]:
