@@ -242,6 +242,44 @@ def test_an_anomaly_that_was_also_seen_is_neither_a_fix_nor_a_failure(measured, 
     assert ("nonlinearizable, which the search listed" in evidence.describe()) == (answer == "cannot tell")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("period", [1, 2, 3])
+@pytest.mark.parametrize("budget_s", [9, 3600])
+def test_a_run_that_rules_out_a_fix_costs_no_further_runs_or_budget(period, budget_s, tmp_path, capsys):
+    subject = stored(tmp_path, scope_among(related=[STALE]))
+    host = Host(lambda trial, kinds: [STALE] * ((trial.seed - subject.trial.seed) % period == 0))
+    evidence = host.verify(subject, budget_s=budget_s)[0].evidence
+    notes = capsys.readouterr().err
+    assert evidence.answer == "cannot tell"
+    assert host.runs[False] == 0 and host.runs[True] <= evidence.passes_needed + evidence.variations_needed
+    assert "budget" not in notes and "another finding" not in notes and "use " not in evidence.describe()
+
+
+def test_a_run_that_may_show_a_second_bug_is_kept_and_explained_despite_an_interrupt(tmp_path):
+    def new(trial, kinds):
+        if host.runs[True] > 1:
+            raise KeyboardInterrupt
+        return [STALE]
+
+    host, subject = Host(new), stored(tmp_path / "run", scope_among(related=[STALE]))
+    (verified,) = host.verify(subject)
+    summary = structs.replace(verified.evidence.ambiguous.summary, run_directory=str(subject.run.root))
+    verified.evidence.ambiguous = replace(verified.evidence.ambiguous, summary=summary)
+    outcome = _outcome_of(subject, verified, tmp_path / "kept")
+    assert "it was interrupted; a run gave nonlinearizable" in outcome.evidence
+    assert str(tmp_path / "kept") in outcome.replay and not outcome.other_findings
+
+
+@pytest.mark.parametrize("order", [(LOST, STALE), (STALE, LOST)])
+def test_a_run_directory_is_asked_about_the_title_of_its_finding(order, tmp_path):
+    run = stored(tmp_path / "seed-1", None).run
+    store_reproductions(run, dict.fromkeys(order, Reproduction(4, 4)))
+    own, also = ({"anomaly": one.anomaly, "run_directory": "seed-1"} for one in order)
+    (tmp_path / "search.json").write_text(json.dumps({"findings": [own | {"related": [also]}]}))
+    (subject,) = subjects_in(run.trial, None, {}, None)
+    assert [subject.scope.is_ambiguous(Problem(signature=one, message="m")) for one in order] == [False, True]
+
+
 def test_a_build_that_fails_at_once_needs_no_run_of_the_old_one(tmp_path):
     host = Host(every(1, LOST))
     assert host.verify(stored(tmp_path, scope_among()))[0].evidence.answer == "still fails"

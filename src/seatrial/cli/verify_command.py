@@ -196,17 +196,17 @@ def _outcome_of(subject: Subject, verified: _Verified, place: Path) -> _Outcome:
 
 
 def _other_findings(verification: Verification, scope: Scope) -> list[_OtherFinding]:
-    """Return the findings that runs have met, apart from the new ones, which are reported by themselves."""
+    """Return the other findings that runs have met, apart from the new ones, which are reported by themselves."""
     discovered = {signature for run in verification.discoveries.values() for signature in run.signatures}
     new = {scope.name_of(signature) for signature in discovered if not scope.is_of_other_finding(signature)}
-    new |= {scope.name_of(one) for one in scope.related if not scope.is_of_other_finding(one)}  # The evidence has them.
+    own = {scope.name_of(signature) for signature in scope.related if not scope.is_of_other_finding(signature)}
     compared = {other.name: other.describe() for other in verification.comparison.findings}
     findings = []
     for name, runs in verification.met.most_common():
         evidence = f"met in {plural(runs, 'run')}, which did not count"
         if name in compared:
             evidence += f"; {compared[name]}"
-        if name not in new:
+        if name not in new | own:
             findings.append(_OtherFinding(name, runs, evidence))
     return findings
 

@@ -50,7 +50,7 @@ class VerifyProgress:
             self._note(self._describe_progress(so_far) if self._has_estimated else self._describe_estimate(so_far))
             self._has_estimated = True
             self._printed_s = self._updated_s
-        if self._has_estimated and any(so_far.missing) and not self._has_warned:
+        if self._has_estimated and any(so_far.missing) and not (self._has_warned or so_far.ambiguous):
             self._warn_of_short_budget(so_far)
 
     def _warn_of_short_budget(self, so_far: Verification) -> None:
@@ -79,7 +79,7 @@ class VerifyProgress:
         missing = so_far.missing
         passed = so_far.passes + so_far.variations
         new_runs = passed + so_far.inconclusive
-        runs_per_pass = (new_runs + ASSUMED_PASSES) / (passed + ASSUMED_PASSES)
+        runs_per_pass = 1 if so_far.ambiguous else (new_runs + ASSUMED_PASSES) / (passed + ASSUMED_PASSES)
         batches = math.ceil(new_runs / self._width()) + so_far.before.runs - self._old_runs_at_start
         batches_left = math.ceil((missing.scripts + missing.variations) * runs_per_pass / self._width()) + missing.old
         return self._spent_s / max(1, batches) * batches_left
@@ -89,6 +89,9 @@ class VerifyProgress:
 
     def _describe_progress(self, so_far: Verification) -> str:
         missing = so_far.missing
+        if so_far.ambiguous:
+            left = f"{plural(missing.scripts + missing.variations, 'more run')} will look for the finding itself"
+            return f"a run may show a second bug, so {left}; about {duration(self._left_s(so_far))} left"
         passed = so_far.passes + so_far.variations
         parts = [f"{passed} of {passed + missing.scripts + missing.variations} runs have passed"]
         if diverted := so_far.diverted.total():

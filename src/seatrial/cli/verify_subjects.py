@@ -33,8 +33,8 @@ class Scope:
 
     Attributes:
         signature: The one that the finding's script has shown most often.
-        anomalies: Its kind of anomaly, and that of `signature`. Any problem of such a kind stands against a fix.
-        titled: The kind of anomaly that its title names.
+        anomalies: Its kind of anomaly, that of `signature`, and `titled`. Any such problem stands against a fix.
+        titled: The kind of anomaly that is asked about. A further script of the finding has its own.
         related: The further signatures under which the search has seen it.
         others: The names of the other findings and of the accepted ones, by their signatures.
     """
@@ -189,7 +189,10 @@ def subjects_in(directory: Path, anomaly: str | None, changes: Mapping[str, Any]
     measured = [] if anomaly else [*load_reproductions(run)]
     by_finding: dict[ListedFinding | None, list[Signature]] = {}
     for signature in measured or _with_anomaly(_signatures_of(run), anomaly)[:1]:
-        by_finding.setdefault(_finding_of(run, signature, listing), []).append(signature)
+        finding = _finding_of(run, signature, listing)
+        signatures = by_finding.setdefault(finding, [])
+        is_title = finding is not None and finding.signature == signature
+        signatures.insert(0 if is_title else len(signatures), signature)
     return [subject(run, signatures, "", finding, listing) for finding, signatures in by_finding.items()]
 
 

@@ -95,6 +95,7 @@ class Verification:
         others: The problems that were seen, but do not count.
         discoveries: The first drawn trial with each problem that is neither known nor related to the finding.
         ambiguous: The first run whose problems may be a second bug or what is left of this one. It rules out a fix.
+        ambiguity: The description of that run.
         failure: The run that had `problem`, which ended the verification.
     """
 
@@ -127,6 +128,7 @@ class Verification:
     others: set[Signature] = field(default_factory=set)
     discoveries: dict[Signature, Attempt] = field(default_factory=dict)
     ambiguous: Attempt | None = None
+    ambiguity: str = ""
     failure: Attempt | None = None
     problem: Problem | None = None
     is_failure_a_variation: bool = False
@@ -167,6 +169,13 @@ class Verification:
 
     @property
     def missing(self) -> MissingRuns:
+        if self.ambiguous:  # Only a failure can change the answer. So no run is replaced, and the old build gets none.
+            return MissingRuns(
+                old_scripts=0,
+                old_variations=0,
+                scripts=max(0, self.passes_needed - self.passes - self.diverted[False]),
+                variations=max(0, self.variations_needed - self.variations - self.diverted[True]),
+            )
         of_script, of_variations = self.comparison, self.comparison_of_variations
         for_rate = self.before.when_measured.runs - self.before.runs if self.can_run_old else 0
         return MissingRuns(
@@ -184,7 +193,7 @@ class Verification:
     @property
     def needs_only_time(self) -> bool:
         """Whether further runs could still show a fix."""
-        if self.failure or self.obstacle or self.is_hopeless or self._has_many_undecided():
+        if self.failure or self.ambiguous or self.obstacle or self.is_hopeless or self._has_many_undecided():
             return False
         can_be_shown = self.before.passes_needed is not None or self.missing.old_scripts > 0
         return can_be_shown and any(self.missing)
@@ -216,7 +225,7 @@ class Verification:
     def add_ambiguous(self, attempt: Attempt, problem: Problem) -> None:
         if self.ambiguous is None:
             self.ambiguous = attempt
-            self.obstacle = (
+            self.ambiguity = (
                 f"a run gave {problem.signature.describe()}, which the search listed under this finding, and which may "
                 f"be a second bug or what is left of this one: {problem.message}"
             )
@@ -270,8 +279,8 @@ class Verification:
 
     def _objection(self) -> str:
         """Return why the runs so far do not show a fix, or ""."""
-        if self.obstacle:
-            return self.obstacle
+        if self.obstacle or self.ambiguous:
+            return "; ".join(filter(None, (self.obstacle, self.ambiguity)))
         if self._has_many_undecided():
             return "the runs without a verdict may hide the failure"
         if self.needs_only_time:
