@@ -266,7 +266,7 @@ def test_a_run_that_may_show_a_second_bug_is_kept_and_explained_despite_an_inter
     summary = structs.replace(verified.evidence.ambiguous.summary, run_directory=str(subject.run.root))
     verified.evidence.ambiguous = replace(verified.evidence.ambiguous, summary=summary)
     outcome = _outcome_of(subject, verified, tmp_path / "kept")
-    assert "it was interrupted; a run gave nonlinearizable" in outcome.evidence
+    assert outcome.evidence.startswith("0 of 1 run passed; it was interrupted; a run gave nonlinearizable")
     assert str(tmp_path / "kept") in outcome.replay and not outcome.other_findings
 
 

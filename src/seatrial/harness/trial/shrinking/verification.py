@@ -272,6 +272,9 @@ class Verification:
         return f"{what} gives {seen}: {problem.message}"
 
     def _counts(self) -> str:
+        if self.ambiguous:  # "It failed 0 times now" would leave out that run.
+            passed = self.passes + self.variations
+            return f"{passed} of {plural(passed + self.inconclusive, 'run')} passed"
         now = f"0 of {self.passes} now; {plural(self.variations, 'variation')} passed too"
         if not self.before.runs:
             return f"it was not measured how often the script failed before, and it failed {now}"
