@@ -8,10 +8,10 @@ place=$(mktemp -d)
 trap 'rm -rf "$place"' EXIT
 
 "$PYTHON" -m pip wheel --quiet --disable-pip-version-check --no-deps -w "$place/dist" .
-"$PYTHON" -m venv "$place/venv"
+"$PYTHON" -m venv --without-pip "$place/venv"
 python=$place/venv/bin/python
-"$python" -m pip install --quiet --disable-pip-version-check -c requirements.lock "$place"/dist/*.whl
-"$python" -m pip install --quiet --disable-pip-version-check -c requirements.lock hypothesis pytest pytest-timeout pytest-xdist
+install() { "$PYTHON" -m pip --python "$python" install --quiet --disable-pip-version-check --no-compile "$@"; }
+install -c requirements.lock "$place"/dist/*.whl hypothesis pytest pytest-timeout pytest-xdist
 cp -rL README.md docs examples pyproject.toml tests "$place"
 cd "$place"
 "$python" - "$checkout" <<'EOF'
@@ -39,7 +39,7 @@ from seatrial.transport import LinkPool, RaftClient, make_wire
 EOF
 "$PYTHON" -m mypy --strict --config-file= --python-executable "$python" old_imports.py
 # `asyncio` is what the proxy runs on here anyway.
-"$python" -m pytest -q -n 4 --dist worksteal --durations 5 -k "not asyncio" \
+"$python" -m pytest -q -n 2 --dist worksteal --durations 5 -k "not asyncio" \
   tests/checkers/test_anomalies.py \
   tests/cli/test_endings.py::test_a_run_that_is_ended_early_says_where_its_files_are_and_can_be_judged \
   tests/cli/test_endings.py::test_a_cluster_ends_with_its_terminal \

@@ -11,6 +11,8 @@ from tests.ci.journal import Journal, Outcome, Queue, Result
 from tests.ci.long_runs import read_long_runs
 from tests.ci.steps import MAIN_QUEUE
 
+NOT_RUN = "[NOTRUN]"  # Pytest puts this before the reason of `xfail(run=False)`.
+
 
 def pytest_addoption(parser):
     parser.addoption("--ci-journal", type=Path, metavar="DIRECTORY", help="record results, and omit finished tests")
@@ -35,7 +37,7 @@ def is_in_queue(item, queue, long_runs):
 
 
 def unsampled_cases(items, seed):
-    """Return the cases that the seed omits. A new case of a test displaces at most one of those that were drawn."""
+    """Return the cases that the seed omits, which are never all. A new case displaces at most one that was drawn."""
     cases_by_function = defaultdict(list)
     for item in items:
         if item.get_closest_marker("sampled"):
@@ -44,7 +46,7 @@ def unsampled_cases(items, seed):
     for cases in cases_by_function.values():
         cases.sort(key=lambda item: hashlib.sha256(f"{seed} {item.nodeid}".encode()).digest())
         (count,) = cases[0].get_closest_marker("sampled").args
-        omitted.update(cases[count:])
+        omitted.update(cases[max(count, 1) :])
     return omitted
 
 
@@ -114,10 +116,12 @@ class _Recorder:
         return was_handled
 
     def _outcome(self):
-        """Combine the reports of a test's set-up, call and teardown. An expected failure is a pass."""
+        """Combine the reports of a test's set-up, call and teardown. An expected failure is a pass if it has run."""
         if any(report.failed for report in self._reports):
             return Outcome.FAILED, ""
         for report in self._reports:
+            if getattr(report, "wasxfail", "").startswith(NOT_RUN):
+                return Outcome.SKIPPED, report.wasxfail
             if report.skipped and not hasattr(report, "wasxfail"):
                 return Outcome.SKIPPED, skip_reason_of(report)
         return Outcome.PASSED, ""

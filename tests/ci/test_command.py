@@ -161,9 +161,13 @@ def test_nested(request):
 
         project.write("tests/test_b.py", HEADER + 'def test_of_other_host(): pytest.skip("needs root")')
         project.write("tests/test_c.py", HEADER + 'pytest.importorskip("absent")')
+        project.write(
+            "tests/test_d.py", HEADER + '@pytest.mark.xfail(run=False, reason="hangs")\ndef test_not_run(): pass'
+        )
         unexpected = project.run("tests", status=1).partition("not declared for this host")[2]
         assert "test_of_other_host: needs root" in unexpected
         assert "tests/test_c.py: could not import 'absent'" in unexpected
+        assert "test_not_run: [NOTRUN] hangs" in unexpected
         assert "tape" not in unexpected
 
     def test_an_interrupted_run_names_what_is_left_and_resumes_without_retrying(self, project):
