@@ -80,8 +80,7 @@ def verifying(
         counts: Returns whether a problem does that. A run with only other problems neither passes nor fails.
         is_related: Returns whether it may be the same bug. If not, and a drawn trial has it, it is a discovery.
             By default, the problems that count may be.
-        is_ambiguous: Returns whether a problem that counts may as well be a second bug. A run with only such problems
-            rules out a fix, but the wait continues, because a later run may show that the finding still fails.
+        is_ambiguous: Returns whether it may be a second bug. That rules out a fix, but does not end the wait.
         anomalies: The finding's own. Without the edition of their check, they recur only as warnings.
         name_of: Returns the name of the finding to which a problem that does not count belongs.
         draw: Returns the trial of a search with this number and the same settings.
@@ -114,13 +113,10 @@ def verifying(
             if problems and form is Form.DRAWN and (yield from _is_another_bug(attempt, trial, limits, recurs)):
                 evidence.discoveries.setdefault(problems[0].signature, attempt)
             elif clear := [one for one in problems if not is_ambiguous(one)]:
-                evidence.problem = next((one for one in clear if is_of_kind(one, anomalies)), clear[0])
-                evidence.failure, evidence.is_failure_a_variation = attempt, form.is_variation
-                return evidence
+                return _failed(evidence, attempt, form, clear)
             elif problems:
                 evidence.add_ambiguous(attempt, problems[0])
-            if unconfirmed := _unconfirmed_among(anomalies, attempt.summary):
-                evidence.obstacle = f"{unconfirmed}; try --jobs 1"
+            evidence.obstacle = _unconfirmed_among(anomalies, attempt.summary) or evidence.obstacle
             if warnings := [one for one in attempt.summary.edition_warnings if one.signature.anomaly in anomalies]:
                 evidence.obstacle = f"it has recurred as a warning: {warnings[0].describe()}"
                 return evidence
@@ -131,6 +127,13 @@ def verifying(
             _run_old(old, evidence)
         on_progress(evidence)
     evidence.has_time = not any(missing)
+    return evidence
+
+
+def _failed(evidence: Verification, attempt: Attempt, form: Form, problems: Sequence[Problem]) -> Verification:
+    """Complete the evidence with a run that still fails. A problem of the finding's own kind is named first."""
+    evidence.problem = next((one for one in problems if is_of_kind(one, evidence.anomalies)), problems[0])
+    evidence.failure, evidence.is_failure_a_variation = attempt, form.is_variation
     return evidence
 
 
@@ -146,7 +149,7 @@ def _run_old(old: OldProgram, evidence: Verification) -> None:
 def _unconfirmed_among(anomalies: Collection[str], run: RunSummary) -> str:
     """Describe a recurrence that an overloaded host may have caused, or return ""."""
     unconfirmed = (one for one in run.not_tested if one.kind is OmissionKind.UNCONFIRMED)
-    return next((one.text for one in unconfirmed if one.subject in anomalies), "")
+    return next((f"{one.text}; try --jobs 1" for one in unconfirmed if one.subject in anomalies), "")
 
 
 def _is_another_bug(drawn: Attempt, script: Trial, limits: Limits, recurs: Callable[[Attempt], bool]) -> Steps[bool]:
