@@ -30,16 +30,30 @@ def across_fault(log, operations, before, after, read_after_s=0):
     return log
 
 
-def try_twin(log, answer, changes=("create", "add", "compact"), first=..., delay_s=0, **keyless):
-    """Add a twin. Before its last change, it gives the answer `first`, or else the one that n2 had before the fault."""
+def try_twin(log, answer, changes=("create", "add", "compact"), first=..., delay_s=0, mirrors=(), **keyless):
+    """Add a twin. Until `delay_s` after its last change, it gives the answer `first`, or else n2's before the fault."""
     log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
     for operation in changes[:-1]:
         log.change(operation, "n7")
     of_original = (one for one in log.entries if isinstance(one, Reading) and one.question.key == "n2")
-    log.read({"n7": next((one.replies[0].value for one in of_original), rows()) if first is ... else first})
+    first = next((one.replies[0].value for one in of_original), rows()) if first is ... else first
+    log.read({"n7": first})
     log.change(changes[-1], "n7")
-    log.wait(delay_s)
+    if delay_s:
+        log.wait(delay_s)
+        log.read({"n7": first})
     log.read({"n7": answer}, **keyless)
+    end_with_mirrors(log, mirrors)
+
+
+def end_with_mirrors(log, mirrors):
+    """Add a mirror of n2 for each series of answers, and end the experiment."""
+    for number, answers in enumerate(mirrors, 20):
+        log.add(Twinned(key := f"n{number}", "n2", is_for_queue=True, is_mirror=True))
+        for change in log.comparison.objects.changes("n2"):
+            log.change(change.operation, key)
+        for answer in answers:
+            log.read({key: answer})
     log.add(TwinsEnded.of(TwinPurpose.QUEUE))
 
 
@@ -223,7 +237,7 @@ def test_a_difference_that_a_twin_has_explained_does_not_hide_a_later_loss():
 )
 def test_a_twin_that_never_had_what_was_lost_leaves_that_undecided(after, first, last, is_decided):
     log = across_fault(Log(), "compact", rows(1), after)
-    try_twin(log, last, first=first)
+    try_twin(log, last, first=first, delay_s=1)
     assert not log.suspects
     assert bool(list(account.doubts(log.comparison, (), ()))) != is_decided
 
@@ -357,19 +371,20 @@ def test_a_twin_that_has_not_caught_up_proves_no_loss():
 
 
 @pytest.mark.parametrize(
-    ("operation", "after", "delay_s", "is_decided"),
+    ("operation", "after", "delay_s", "mirror", "is_decided"),
     [
-        ("compact", rows(3), 0.9, True),
-        ("compact", rows(2, 3), 0.9, False),
-        ("compact", rows(2, 3), 1.1, True),
-        ("tidy", rows(2, 3), 0.9, True),
+        ("compact", rows(3), 0.9, rows(3), True),
+        ("compact", rows(3), 0.9, rows(1, 2, 3), False),
+        ("compact", rows(2, 3), 0.9, rows(1, 2, 3), False),
+        ("compact", rows(2, 3), 1.1, rows(1, 2, 3), True),
+        ("tidy", rows(2, 3), 0.9, rows(1, 2, 3), True),
     ],
 )
-def test_a_smaller_loss_than_a_past_change_without_a_key_causes_is_undecided(operation, after, delay_s, is_decided):
+def test_a_change_without_a_key_explains_a_loss_if_slow_or_mirrored(operation, after, delay_s, mirror, is_decided):
     log = Log()
     log.wait(10)
     across_fault(log, operation, rows(1, 2, 3), after, read_after_s=1)
-    try_twin(log, rows(3), ("create", "add", operation), delay_s=delay_s)
+    try_twin(log, rows(3), ("create", "add", operation), delay_s=delay_s, mirrors=[[mirror]])
     assert not log.suspects
     assert bool(list(account.doubts(log.comparison, (), ()))) != is_decided
 
@@ -485,7 +500,7 @@ def test_a_past_change_without_a_key_does_not_explain_the_loss_of_a_newer_object
     assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
 
 
-def follow_twin(log, steps):
+def follow_twin(log, steps, mirrors=()):
     """Add a twin, which gets each change unless that is "", and gives each answer 0.4 s later."""
     log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
     for operation, answer in steps:
@@ -493,7 +508,7 @@ def follow_twin(log, steps):
             log.change(operation, "n7")
         log.wait(0.4)
         log.read({"n7": answer})
-    log.add(TwinsEnded.of(TwinPurpose.QUEUE))
+    end_with_mirrors(log, mirrors)
 
 
 def test_a_twin_shows_the_effects_of_all_pending_changes_and_no_more():
@@ -508,13 +523,15 @@ def test_a_twin_shows_the_effects_of_all_pending_changes_and_no_more():
     ("after", "later", "is_decided"),
     [
         (rows(2, 3), [rows(1, 2, 3), rows(3)], False),
-        (rows(2, 3), [rows(1, 2, 3), rows(1, 2, 3), rows(3)], True),
-        (rows(2, 3), [rows(2, 3), rows(3)], True),
-        (rows(3), [rows(2, 3), rows(3)], True),
-        (rows(2, 3), [rows(1, 2, 3, 4), rows(1, 2, 3), rows(3)], True),
+        (rows(2, 3), [*[rows(1, 2, 3)] * 2, rows(3)], False),
+        (rows(2, 3), [*[rows(1, 2, 3)] * 3, rows(3)], True),
+        (rows(2, 3), [*[rows(2, 3)] * 3, rows(3)], True),
+        (rows(3), [*[rows(2, 3)] * 3, rows(3)], True),
+        (rows(3), [*[rows(3)] * 3, None], False),
+        (rows(2, 3), [rows(1, 2, 3, 4), *[rows(1, 2, 3)] * 2, rows(3)], True),
     ],
 )
-def test_the_first_loss_of_a_twin_shows_how_soon_and_how_much_a_change_without_a_key_removes(after, later, is_decided):
+def test_a_change_without_a_key_has_lasted_until_the_reading_before_its_last_removal(after, later, is_decided):
     log = across_fault(Log(), "compact", rows(1, 2, 3), after, read_after_s=1)
     first, *rest = later
     follow_twin(log, [("create", rows()), ("add", rows(1, 2, 3)), ("compact", first), *(("", one) for one in rest)])
@@ -561,7 +578,7 @@ def test_a_recent_change_without_a_key_does_not_make_a_past_one_of_another_opera
     log.wait(5)
     across_fault(log, "compact", rows(1, 2), rows())
     purged = rows() if removing == "purge" else rows(1, 2)
-    follow_twin(log, [("create", rows()), ("add", rows(1, 2)), ("purge", purged), ("compact", rows())])
+    follow_twin(log, [("create", rows()), ("add", rows(1, 2)), ("purge", purged), ("compact", purged), ("", rows())])
     assert not log.suspects
     assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
 
@@ -575,32 +592,103 @@ def test_a_past_change_without_a_key_does_not_explain_the_loss_of_what_an_older_
     log.read({"n2": rows(1)})
     log.fault()
     log.check({"n2": rows()})
-    try_twin(log, rows(), delay_s=0.5)
+    try_twin(log, rows(), delay_s=0.5, mirrors=[[rows() if changes.endswith("compact") else rows(1)]])
     assert not log.suspects
     assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
 
 
-@pytest.mark.parametrize(("control", "is_decided"), [(rows(1), True), (rows(), False), (Failure.TIMED_OUT, False)])
-def test_a_change_without_a_key_is_not_past_if_it_is_slower_on_the_control(control, is_decided):
-    log = Log()
-    log.queue("compact")
-    across_fault(log, "", rows(1), rows(), read_after_s=1)
-    for key, original, last in [("n7", "n2", rows()), ("n8", "n7", control)]:
-        log.add(Twinned.of(key, original, TwinPurpose.QUEUE))
-        log.change("create", key)
-        log.change("add", key)
-        log.read({key: rows(1)})
-        log.queue("compact")
-        log.wait(1)
-        log.read({key: last})
+@pytest.mark.parametrize(
+    ("mirrors", "is_decided"),
+    [
+        ([], False),
+        ([[rows(2)]], True),
+        ([[rows()]], True),
+        ([[rows(1, 2)]], False),
+        ([[Failure.TIMED_OUT]], False),
+        ([[rows(1, 2)], [rows(1, 2), rows(2)]], True),
+        ([[rows(), rows(1, 2)]], False),
+        ([[rows(1, 2), None]], False),
+        ([[rows(1, 2), rows(2), None]], True),
+    ],
+)
+def test_a_quick_change_without_a_key_explains_a_loss_if_a_living_mirror_keeps_no_more(mirrors, is_decided):
+    log = across_fault(Log(), "compact", rows(1, 2), rows(2), read_after_s=1)
+    try_twin(log, rows(), mirrors=mirrors)
+    assert not log.suspects
+    assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
+
+
+def test_a_mirror_that_has_refused_a_change_explains_nothing():
+    log = across_fault(Log(), "compact", rows(1), rows(), read_after_s=1)
+    for key, steps in [("n7", [("create", rows()), ("add", rows(1))]), ("n8", [("create", rows())])]:
+        log.add(Twinned(key, "n2", is_for_queue=True, is_mirror=key == "n8"))
+        for operation, answer in [*steps, ("compact", rows())]:
+            log.change(operation, key)
+            log.read({key: answer})
     log.add(TwinsEnded.of(TwinPurpose.QUEUE))
+    assert log.comparison.pairs.late_effects.undecided
+
+
+@pytest.mark.parametrize(("delay_s", "is_decided"), [(1.5, False), (2.1, True)])
+def test_a_change_without_a_key_is_slow_only_if_it_lasts_until_the_fault(delay_s, is_decided):
+    log = Log()
+    log.wait(10)
+    for operation in ("create", "add", "compact"):
+        log.change(operation, "n2", is_queued=operation == "compact")
+    log.wait(1)
+    log.read({"n2": rows(1)})
+    log.wait(1)
+    log.fault()
+    log.check({"n2": rows()})
+    try_twin(log, rows(), delay_s=delay_s)
+    assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
+
+
+@pytest.mark.parametrize(
+    ("earlier", "left", "after", "is_decided"),
+    [
+        ("compact", rows(), rows(), False),
+        ("compact", None, None, False),
+        ("compact", rows(2), rows(), False),
+        ("compact", rows(2), rows(3), True),
+        ("compact", rows(1, 2), rows(), True),
+        ("compact compact", rows(), rows(), True),
+        ("pop compact", rows(), rows(), True),
+    ],
+)
+def test_a_slow_change_explains_no_loss_of_what_was_written_after_its_effect(earlier, left, after, is_decided):
+    log = Log()
+    log.change("create", "n2")
+    log.read({"n2": rows(1, 2)})
+    for operation in earlier.split():
+        log.change(operation, "n2", is_queued=operation == "compact")
+    log.read({"n2": left})
+    log.change("add", "n2")
+    log.read({"n2": rows(2, 3)})
+    log.fault()
+    log.check({"n2": after})
+    try_twin(log, after, (*(one.operation for one in log.comparison.objects.changes("n2")), "compact"), rows(2, 3), 5)
     assert not log.suspects
     assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
 
 
-def test_an_emptied_object_has_kept_no_more_rows_than_a_twin_that_is_gone():
+@pytest.mark.parametrize("declared", [{"resets": True}, {"deletes": ("get",)}])
+@pytest.mark.parametrize(("twin", "delay_s", "is_decided"), [(None, 0.9, False), (None, 1.1, True), (rows(1), 0, True)])
+def test_a_change_without_a_key_is_timed_even_if_it_is_declared_to_remove_data(declared, twin, delay_s, is_decided):
+    log = Log(Declaration(name="compact", has_key=False, **declared))
+    assert across_fault(log, "compact", rows(1), None, read_after_s=1).suspects == GONE
+    try_twin(log, twin, delay_s=delay_s)
+    assert not log.suspects
+    assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
+
+
+def test_an_object_that_a_list_may_stop_naming_counts_as_not_compared():
+    assert unlisted("reset").comparison.pairs.queued.uncompared == {"n2"}
+
+
+def test_an_emptied_object_has_kept_no_fewer_rows_than_a_mirror_that_is_deleted():
     log = across_fault(Log(), "compact", rows(1, 2), rows(), read_after_s=1)
-    follow_twin(log, [("create", rows()), ("add", rows(1, 2)), ("compact", None)])
+    follow_twin(log, [("create", rows()), ("add", rows(1, 2)), ("compact", None)], [[None]])
     assert not (log.suspects or log.comparison.pairs.late_effects.undecided)
 
 

@@ -1,6 +1,6 @@
 """A twin gets its original's changes in stages, and is read until it has had time to show them."""
 
-from itertools import count
+from itertools import chain, count
 from types import SimpleNamespace
 
 import pytest
@@ -15,14 +15,20 @@ SLOW_CHANGE_S = 65
 
 
 class Experiment:
-    """Performs the plan for n2, which has lost its row. Each operation in `delays_s` is queued for that long."""
+    """Performs the plan for n2, which has lost its row. Each operation in `delays_s` is queued for that long.
+
+    A number among the `changes` is a pause.
+    """
 
     def __init__(self, changes, delays_s, *declared, age_s=0):
         self.log, self.delays_s, self.sent = Log(*declared), delays_s, []
-        self.of_control = []
+        self.of_control, self.of_mirrors = [], []  # Each mirror has a list of its own.
         self.log.wait(100)
         for operation in changes.split():
-            self.log.change(operation, "n2", is_queued=operation in delays_s)
+            if operation.isdigit():
+                self.log.wait(int(operation))
+            else:
+                self.log.change(operation, "n2", is_queued=operation in delays_s)
         self.log.fault()  # No declared time has settled the changes.
         self.log.wait(max([age_s, *(one.settles_within for one in declared)]))
         self.log.read({"n2": rows(1)})
@@ -30,7 +36,13 @@ class Experiment:
         self.log.check({"n2": rows()})
 
     def answer(self):
-        applied = [name for name, time_s, _ in self.sent if time_s + self.delays_s.get(name, 0) <= self.now_s()]
+        return self._answer_after(self.sent)
+
+    def answer_of_mirror(self):
+        return self._answer_after(self.of_mirrors[-1])
+
+    def _answer_after(self, sent):
+        applied = [name for name, time_s, _ in sent if time_s + self.delays_s.get(name, 0) <= self.now_s()]
         values = []
         for name in applied:
             values = [*values, 1] if name == "add" else [] if name in ("pop", "compact") else values
@@ -61,17 +73,20 @@ class Experiment:
     def _perform(self, action, stage):
         match action:
             case actions.Experiment([twin]):
+                if twin.entry.is_mirror:
+                    self.of_mirrors.append([])
                 self.log.add(twin.entry)
                 self._perform(actions.Send([twin.earlier]), stage)
-            case actions.Send([series]):
-                for key, step, *_ in series:
+            case actions.Send(series):
+                for key, step, *_ in chain(*series):
                     sent = self.of_control if self._is_control(key) else self.sent
-                    sent.append((step.operation, self.now_s(), stage))
+                    (self.of_mirrors[-1] if self.of_mirrors else sent).append((step.operation, self.now_s(), stage))
                     self.log.change(step.operation, key, is_queued=step.operation in self.delays_s)
             case actions.Read(_, [key]):
-                self.log.read({key: self.answer_of_control() if self._is_control(key) else self.answer()})
+                answer = self.answer_of_control if self._is_control(key) else self.answer
+                self.log.read({key: self.answer_of_mirror() if self.of_mirrors else answer()})
             case actions.Pause(seconds):
-                assert 0.1 <= seconds <= 10
+                assert 0.1 <= seconds <= 10 or self.of_mirrors
                 self.log.wait(seconds)
             case _:
                 assert isinstance(action, TwinsEnded)
@@ -216,3 +231,56 @@ def test_an_operation_that_preceded_the_object_is_sent_only_if_the_others_explai
     purge = Declaration(name="purge", has_key=False)
     experiment = Experiment("purge create add compact", {"compact": delay_s, "purge": NEVER}, purge)
     assert list(dict.fromkeys(experiment.run()[0])) == ["create", "add", *stages]
+
+
+def purged_if_old(experiment, sent, age_s, delay_s):
+    """Return the answer of a store whose purge removes the row after `delay_s`, if it is `age_s` old by then."""
+    added_s = [time_s for name, time_s, _ in sent if name == "add"]
+    purged_s = [time_s + delay_s for name, time_s, _ in sent if name == "compact"]
+    is_purged = not added_s or any(added_s[-1] + age_s <= time_s <= experiment.now_s() for time_s in purged_s)
+    return rows() if is_purged else rows(1)
+
+
+def retention(changes, row_age_s, delay_s, age_s):
+    """Return a finished experiment, whose original met its fault `age_s` after its last change."""
+    experiment = Experiment(changes, {"compact": delay_s}, age_s=age_s)
+    experiment.answer = lambda: purged_if_old(experiment, experiment.sent, row_age_s, delay_s)
+    experiment.answer_of_mirror = lambda: purged_if_old(experiment, experiment.of_mirrors[-1], row_age_s, delay_s)
+    experiment.run()
+    assert not experiment.log.suspects
+    return experiment
+
+
+@pytest.mark.parametrize(
+    ("changes", "mirrors", "offsets_s"),
+    [
+        ("create add 2 compact", 1, [0, 0, 2]),
+        ("create 2 add compact", 3, [0, 2, 2]),
+        ("compact 1 create add", 3, [0, 1, 1]),
+        ("compact 1 create add 2 compact", 1, [0, 0, 2]),
+        ("create compact 100 add compact", 3, [0, 65, 65]),
+    ],
+)
+def test_a_mirror_gets_its_changes_at_the_original_s_intervals_until_one_loses_as_much(changes, mirrors, offsets_s):
+    experiment = retention(changes, row_age_s=1.5, delay_s=0.3, age_s=2)
+    assert len(experiment.of_mirrors) == mirrors
+    times_s = [time_s for _, time_s, _ in experiment.of_mirrors[0]]
+    assert [time_s - times_s[0] for time_s in times_s] == pytest.approx(offsets_s, abs=0.05)
+    assert bool(experiment.log.comparison.pairs.late_effects.undecided) == (mirrors == 3)
+
+
+@pytest.mark.parametrize("changes", ["create add compact", "create add compact compact"])
+@pytest.mark.parametrize("age_s", [1.2, 1.3, 1.4, 1.7])
+@pytest.mark.parametrize(("margin_s", "is_slow"), [(-0.03, False), (0.03, True)])
+def test_a_twin_is_read_just_when_its_request_is_as_old_as_the_original_s_at_the_fault(
+    changes, age_s, margin_s, is_slow
+):
+    experiment = retention(changes, row_age_s=age_s + 0.5, delay_s=age_s + margin_s, age_s=age_s)
+    assert bool(experiment.of_mirrors) != is_slow
+    assert bool(experiment.log.comparison.pairs.late_effects.undecided) != is_slow
+
+
+def test_later_mirrors_follow_at_growing_intervals():
+    experiment = retention("create add compact", row_age_s=1.5, delay_s=0.3, age_s=2)
+    first_s, second_s, third_s = (sent[0][1] for sent in experiment.of_mirrors)
+    assert 3 <= second_s - first_s < third_s - second_s - 0.4 < 6

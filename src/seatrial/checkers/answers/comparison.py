@@ -117,7 +117,7 @@ class Comparison:
             case log.Twinned(purpose=TwinPurpose.RECURRENCE):
                 self.recurrences.add_twin(entry.key, entry.original)
             case log.Twinned(purpose=TwinPurpose.QUEUE):
-                self.pairs.late_effects.add_twin(entry.key, entry.original)
+                self.pairs.late_effects.add_twin(entry)
             case log.Twinned():
                 self.twins.add_twin(entry)
             case log.TwinsRead():
@@ -290,6 +290,8 @@ class Comparison:
         if earlier and not self.habits[question.read].declared.has_key:
             listings.note_check(earlier)
             if self._compares.keyless_reads:
+                unlisted = (key for one in listings.mismatches(replies, earlier, survey) for key in one.pending)
+                self.pairs.queued.uncompared.update(unlisted)
                 return earlier if listings.has_compared(earlier, survey) else None
             for mismatch in self.pairs.over_time(replies, earlier, survey):
                 self.decisions.tolerate(self._finding(mismatch), Edition.V0_8)

@@ -16,11 +16,7 @@ either, so it looks at what they do without a fault. A change is *pending* until
 A compaction that no read shows therefore explains nothing. An object whose loss is explained does not count as
 compared. A loss is undecided if the twin never had what was lost, or expired before it had had 25 s.
 
-No read proves that a change without a key is done, because it may work in steps. So it is timed: it is *past* if it
-took no longer on any twin, or on the control, than the original's request had had by the earlier answer. A loss that
-only a past change explains is undecided, unless that answer shows that the change had not arrived: the object was
-unchanged since the request, and still had just what the twin's first request removed. If that request spares data of
-the original's age, the change is also past if it would have ended before the fault.
+A change without a key explains a loss only if it is slow, or has done the same to a *mirror* (`purges`).
 
 A read without a key must keep naming an object with a pending change, unless it does not name the twin. The object's
 entry, and any total, are not compared.
@@ -32,7 +28,7 @@ than its original, and that explains nothing.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
@@ -43,7 +39,6 @@ from seatrial.checkers.answers.effects import (
     Effect,
     EffectKind,
     all_effects,
-    count_at,
     effects_of,
     is_like_twin,
     is_loss,
@@ -53,14 +48,14 @@ from seatrial.checkers.answers.effects import (
 from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.listings import Listings
-from seatrial.checkers.answers.log import Change, Declaration, Question
+from seatrial.checkers.answers.log import Change, Declaration, Question, Twinned
 from seatrial.checkers.answers.objects import Objects
+from seatrial.checkers.answers.purges import KeylessLoss, Purges, TwinReading
 from seatrial.checkers.answers.queued import QUEUE_WAIT_S_MAX, QueuedChanges
 from seatrial.checkers.answers.rules import Mismatch, Replies
 from seatrial.checkers.answers.written import marks_of, start_of
 
 LATENESS_NS: Final = 2_000_000_000  # A running system may remove what has expired this much later than a restart does.
-READING_JITTER_NS: Final = 50_000_000  # Two readings that follow their changes after the same wait may differ by this.
 
 
 class _UnfaultedAnswer(NamedTuple):
@@ -69,38 +64,6 @@ class _UnfaultedAnswer(NamedTuple):
     answer: Answer
     changes: int
     pending: frozenset[str]
-
-
-class _TwinReading(NamedTuple):
-    """The replies about a twin after so many changes. All those without a key count as one.
-
-    Attributes:
-        keyless: The last change without a key that the twin has met, if there is one.
-    """
-
-    changes: int
-    replies: Replies
-    keyless: Change | None
-
-
-class KeylessLoss(NamedTuple):
-    """The loss of a twin at one path, which makes a change without a key explain that of its original.
-
-    Attributes:
-        size, twin_age_ns: The twin's number of values before the loss, and its age then.
-        change: The original's last request of the operation that the twin had got last.
-        took_ns: The longest time from a request to a loss of the twin.
-        had_ns: The time for which the original's request must have been pending. It is None if the earlier answer
-            itself shows that the request had not reached the object.
-    """
-
-    question: Question
-    path: str
-    size: int
-    twin_age_ns: int
-    change: Change
-    took_ns: int
-    had_ns: int | None
 
 
 # By read and effect: the sets of operations, of each of which at least one has had that effect.
@@ -113,6 +76,7 @@ class _TwinExperiment:
 
     Attributes:
         twins, controls: The key of each original's twin, and that of each twin's control.
+        mirrors: The keys of each original's mirrors.
         readings: Those of each question while the twins were watched.
         causes: The effects on the twins. They count for other objects only if no twin has merely expired.
         unexplained: The originals' questions whose twins have merely expired.
@@ -120,17 +84,22 @@ class _TwinExperiment:
 
     twins: dict[str, str] = field(default_factory=dict)
     controls: dict[str, str] = field(default_factory=dict)
-    readings: dict[Question, list[_TwinReading]] = field(default_factory=dict)
+    mirrors: defaultdict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
+    readings: dict[Question, list[TwinReading]] = field(default_factory=dict)
     causes: _Causes = field(default_factory=lambda: defaultdict(set))
     unexplained: set[Question] = field(default_factory=set)
 
     def covers(self, mismatch: Mismatch) -> bool:
         return bool(mismatch.pending) and self.twins.keys() >= mismatch.pending.keys()
 
-    def readings_like(self, mismatch: Mismatch) -> list[_TwinReading]:
+    def readings_like(self, mismatch: Mismatch) -> list[TwinReading]:
         """Return the readings that correspond to a mismatch: those of its object's twin, or of its list."""
         read, key = mismatch.question
         return self.readings.get(Question(read, self.twins.get(key, key)), [])
+
+    def readings_of_mirrors(self, question: Question) -> list[list[TwinReading]]:
+        """Return the readings of each mirror that correspond to an original's question."""
+        return [self.readings.get(Question(question.read, key), []) for key in self.mirrors[question.key]]
 
 
 _Baseline: TypeAlias = tuple[Question, int]  # an earlier answer, by its question and its time
@@ -156,6 +125,7 @@ class LateEffects:
         self._objects = objects
         self._queued = queued
         self._listings = listings
+        self._purges = Purges(declared, habits, objects, queued)
         self._unfaulted: dict[Question, _UnfaultedAnswer] = {}
         self._causes: _Causes = defaultdict(set)
         self._current = _TwinExperiment()
@@ -167,10 +137,11 @@ class LateEffects:
     def add_replies(self, replies: Replies) -> None:
         """Learn from the last replies of any survey."""
         question, objects = replies.question, self._objects
+        self._purges.add_replies(replies)
         if self._current.twins:
             keyless = max(objects.keyless_changes(question.key), key=lambda one: one.time_ns, default=None)
             changes = len(objects.changes(question.key)) + bool(keyless)
-            reading = _TwinReading(changes, replies, keyless)
+            reading = TwinReading(changes, replies, keyless)
             self._current.readings.setdefault(question, []).append(reading)
         has_other_causes = objects.has_met_fault(question.key) or objects.keyless_changes(question.key)
         if replies.answers and objects.is_settled(question.key) and not has_other_causes:
@@ -206,13 +177,16 @@ class LateEffects:
     def _have_had_effects(self, key: str, changes: Sequence[Change], mismatch: Mismatch) -> bool:
         """Return whether these operations have done the same to other objects. A deletion explains any loss."""
         read, operations = mismatch.question.read, _names_of(changes)
+        # A change without a key stays pending after its end, so its declaration counts only once twins have timed it.
+        lacks_twin = self.lacks_twin(mismatch)
+        declared = [one for one in map(self._declared.__getitem__, operations) if one.has_key or not lacks_twin]
 
         def is_known(read: str, effect: Effect) -> bool:
             return any(causes <= operations for causes in self._causes.get((read, effect), ()))
 
         is_creation_pending = any(first in changes for first in self._objects.changes(key)[:1])
-        may_reset = any(self._declared[name].resets for name in operations)
-        deleted_reads = {name for operation in operations for name in self._declared[operation].deletes}
+        may_reset = any(one.resets for one in declared)
+        deleted_reads = {name for one in declared for name in one.deletes}
         if not self._declared[read].has_key:
             return may_reset or bool(deleted_reads) or any(is_known(other, DELETES) for other in self._habits)
         effects = effects_of(mismatch, self._habits[read])
@@ -242,10 +216,13 @@ class LateEffects:
         experiment = self._ended.get(_baseline_of(mismatch))
         return bool(mismatch.pending) and not (experiment and experiment.covers(mismatch))
 
-    def add_twin(self, key: str, original: str) -> None:
+    def add_twin(self, entry: Twinned) -> None:
         """Note a twin. That of another twin is its control."""
-        is_control = original in self._current.twins.values()
-        (self._current.controls if is_control else self._current.twins)[original] = key
+        if entry.is_mirror:
+            self._current.mirrors[entry.original].append(entry.key)
+            return
+        is_control = entry.original in self._current.twins.values()
+        (self._current.controls if is_control else self._current.twins)[entry.original] = entry.key
 
     @property
     def has_open_experiment(self) -> bool:
@@ -270,23 +247,17 @@ class LateEffects:
             return exists or not any(habits.exists(answer) for one in readings for answer in one.replies.answers)
         if habits.exists(mismatch.expected) and not exists:
             return True
-        return effects != {DELETES} and is_like_twin(mismatch, self._since_pending(mismatch, readings), habits)
+        done = self._changes_done(mismatch)
+        answers = [one.replies.answers[0] for one in _readings_since(done, readings)]
+        if not any(one.changes <= done for one in readings if one.replies.answers):
+            answers.insert(0, Answer(None, mismatch.question.key))
+        return effects != {DELETES} and is_like_twin(mismatch, answers, habits)
 
-    def _since_pending(self, mismatch: Mismatch, readings: Sequence[_TwinReading]) -> list[Answer]:
-        """Return a twin's answers since it has had all changes that were done, so that none of those has an effect."""
+    def _changes_done(self, mismatch: Mismatch) -> int:
+        """Return the number of an object's changes up to the last that was done. Those explain nothing on a twin."""
         key = mismatch.question.key
-        changes = self._objects.changes(key)
-        are_done = (self._is_change(one) and one not in mismatch.pending[key] for one in changes)
-        done = max((count for count, is_done in enumerate(are_done, 1) if is_done), default=0)
-        answered = [one for one in readings if one.replies.answers]
-        earlier = [one.replies.answers[0] for one in answered if one.changes <= done]
-        later = [one.replies.answers[0] for one in answered if one.changes > done]
-        return [earlier[-1] if earlier else Answer(None, key), *later]
-
-    def age_ns(self, key: str, time_ns: int) -> int:
-        """Return an object's age at some time, since its first change that may have set a deadline, or its first."""
-        first_ns = min((one.time_ns for one in self._objects.changes(key)), default=time_ns)
-        return time_ns - (self._objects.expiring_since_ns(key) or first_ns)
+        are_done = (self._is_change(one) and one not in mismatch.pending[key] for one in self._objects.changes(key))
+        return max((count for count, is_done in enumerate(are_done, 1) if is_done), default=0)
 
     def ages_for_controls(self, mismatch: Mismatch) -> dict[str, int]:
         """Return the originals whose twins may allow a mismatch only because they have expired, with those twins' ages.
@@ -304,8 +275,8 @@ class LateEffects:
         ages_ns = {}
         for original in mismatch.pending:
             twin = experiment.twins[original]
-            unlike_age_ns, like_age_ns = (self.age_ns(twin, time_ns) for time_ns in times_ns[unlike - 1 : unlike + 1])
-            if unlike_age_ns > self.age_ns(original, mismatch.replies.ended_ns) + LATENESS_NS:
+            unlike_age_ns, like_age_ns = (self._objects.age_ns(twin, ns) for ns in times_ns[unlike - 1 : unlike + 1])
+            if unlike_age_ns > self._objects.age_ns(original, mismatch.replies.ended_ns) + LATENESS_NS:
                 ages_ns[original] = like_age_ns
         return ages_ns
 
@@ -321,8 +292,7 @@ class LateEffects:
                 experiment.unexplained.add(mismatch.question)
             elif expired_at_ns or self._is_doubtful_loss(mismatch):
                 self.undecided.add(mismatch.question)
-        past = (loss for loss in self.losses_after_past_changes(covered) if not self._is_slower_on_control(loss))
-        self.undecided |= {loss.question for loss in past} - experiment.unexplained
+        self.undecided |= {loss.question for loss in self.losses_after_past_changes(covered)} - experiment.unexplained
         if not experiment.unexplained:
             for effect, causes in experiment.causes.items():
                 self._causes[effect] |= causes
@@ -333,11 +303,9 @@ class LateEffects:
         control = self._current.controls.get(self._current.twins[original], "")
         for read in self._reads_of_object(mismatch):
             series = []
-            for _, replies, keyless in self._current.readings.get(Question(read, control), ()):
-                if keyless:
-                    break
+            for _, replies, _ in self._current.readings.get(Question(read, control), ()):
                 series.append(replies)
-                if self.age_ns(control, replies.time_ns) >= age_ns + LATENESS_NS:
+                if self._objects.age_ns(control, replies.time_ns) >= age_ns + LATENESS_NS:
                     break
             has_had_it = self._show_what_was_lost(read, series, mismatch)
             if has_had_it and not self._show_what_was_lost(read, series[-1:], mismatch):
@@ -345,87 +313,29 @@ class LateEffects:
         return False
 
     def _is_doubtful_loss(self, mismatch: Mismatch) -> bool:
-        """Return whether the twins allow a loss, but have never had what was lost."""
+        """Return whether the twins allow a loss, but have never had what was lost, or its change was visibly done."""
         have_twins_had_it = all(self._has_twin_had_it(key, mismatch) for key in mismatch.pending)
-        return self._is_allowed_loss(mismatch) and not have_twins_had_it
+        is_doubtful = not have_twins_had_it or self._purges.has_lost_later_values(mismatch)
+        return self._is_allowed_loss(mismatch) and is_doubtful
 
     def _is_allowed_loss(self, mismatch: Mismatch) -> bool:
         return is_loss(mismatch, self._habits[mismatch.question.read]) and self.is_like_twins(mismatch)
 
     def losses_after_past_changes(self, mismatches: Iterable[Mismatch]) -> list[KeylessLoss]:
-        """Return the losses whose change took no longer on any twin than the original's request had had."""
-        losses = [loss for one in filter(self._is_allowed_loss, mismatches) for loss in self._keyless_losses(one)]
-        slowest_ns = {loss.change.operation: loss.took_ns for loss in sorted(losses, key=lambda loss: loss.took_ns)}
+        """Return the losses whose change without a key was slow on no twin, and has not caused them in a mirror."""
+        experiment = self._current
+        losses: list[KeylessLoss] = []
+        for mismatch in filter(self._is_allowed_loss, mismatches):
+            if mismatch.question.key in mismatch.pending:
+                twin = _readings_since(self._changes_done(mismatch), experiment.readings_like(mismatch))
+                losses += self._purges.losses(mismatch, twin)
+        longest_ns = {loss.change.operation: loss.lasted_ns for loss in sorted(losses, key=lambda loss: loss.lasted_ns)}
         return [
             loss
             for loss in losses
-            if loss.had_ns is not None and slowest_ns[loss.change.operation] <= loss.had_ns + READING_JITTER_NS
+            if longest_ns[loss.change.operation] < loss.until_fault_ns
+            and not any(self._purges.is_mirrored(loss, one) for one in experiment.readings_of_mirrors(loss.question))
         ]
-
-    def _keyless_losses(self, mismatch: Mismatch) -> Iterator[KeylessLoss]:
-        """Yield the twin's loss at each path that has shrunk, if the original had a pending change without a key."""
-        key, habits = mismatch.question.key, self._habits[mismatch.question.read]
-        keyless = [one for one in mismatch.pending.get(key, ()) if not self._declared[one.operation].has_key]
-        if not keyless:
-            return
-        readings = {one.replies.time_ns: one for one in self._current.readings_like(mismatch)}
-        answers = self._since_pending(mismatch, self._current.readings_like(mismatch))
-        for path in [EXISTENCE] if effects_of(mismatch, habits) == {DELETES} else shrunk_paths(mismatch):
-            counts, kept = [count_at(path, one, habits) for one in answers], count_at(path, mismatch.actual, habits)
-            drops = [index for index in range(1, len(counts)) if counts[index] < counts[index - 1]]
-            if not drops:
-                continue
-            first = readings[answers[drops[0]].time_ns]
-            # A change may remove values one by one. The twin's later end is more likely its expiry.
-            later = (readings[answers[index].time_ns] for index in drops[1:] if habits.exists(answers[index]))
-            change = ([one for one in keyless if _is_like(one, first.keyless)] or keyless)[-1]
-            has_kept_more = max(counts[drops[0]], counts[-1]) < kept
-            yield KeylessLoss(
-                mismatch.question,
-                path,
-                size=counts[drops[0] - 1],
-                twin_age_ns=self.age_ns(self._current.twins[key], first.replies.time_ns),
-                change=change,
-                took_ns=max(self._time_since_change_ns(one.replies) for one in (first, *later)),
-                had_ns=self._time_pending_ns(mismatch, change, first, has_kept_more=has_kept_more),
-            )
-
-    def _time_pending_ns(
-        self, mismatch: Mismatch, change: Change, first_loss: _TwinReading, *, has_kept_more: bool
-    ) -> int | None:
-        """Return for how long a change must have been pending to explain a loss, or None if it visibly was.
-
-        It visibly was if the object is unchanged since then, and still had just what the twin's first request removed.
-        """
-        key, twin = mismatch.question.key, first_loss.replies.question.key
-        until_answer_ns = mismatch.expected.time_ns - change.time_ns
-        met = (one.keyless for one in self._current.readings_like(mismatch) if one.keyless)
-        first = next((one for one in met if _is_like(one, first_loss.keyless)), None)
-        spared_ns = first_loss.keyless.time_ns - first.time_ns if first and first_loss.keyless else 0
-        until_fault_ns = self._queued.next_fault_ns(mismatch.since) - change.time_ns
-        if first and until_answer_ns < until_fault_ns < spared_ns:
-            # If the first request has spared data that was as old, the original's must have lasted until the fault.
-            youngest_ns = first.time_ns - max((one.time_ns for one in self._objects.changes(twin)), default=0)
-            if youngest_ns >= self.age_ns(key, change.time_ns):
-                return until_fault_ns
-        may_be_newer = any(one.time_ns > change.time_ns for one in self._objects.changes(key))
-        return until_answer_ns if spared_ns > until_answer_ns or may_be_newer or has_kept_more else None
-
-    def _is_slower_on_control(self, loss: KeylessLoss) -> bool:
-        """Return whether a control has kept its values for as long after its only request as the original had had.
-
-        The twin's request may have been quick by chance, or a slow one may have ended just after its repetition.
-        """
-        assert loss.had_ns is not None
-        read, key = loss.question
-        control = self._current.controls.get(self._current.twins[key], "")
-        for _, replies, keyless in self._current.readings.get(Question(read, control), ()):
-            if keyless and replies.answers and self._time_since_change_ns(replies) >= loss.had_ns - READING_JITTER_NS:
-                return count_at(loss.path, replies.answers[0], self._habits[read]) >= loss.size
-        return False
-
-    def _time_since_change_ns(self, replies: Replies) -> int:
-        return replies.time_ns - self._objects.changed_ns(replies.question.key, replies.position)
 
     def _has_twin_had_it(self, original: str, mismatch: Mismatch) -> bool:
         """Return whether a twin has had what an object has lost. It may have refused a change, or lag behind."""
@@ -462,8 +372,11 @@ def _baseline_of(mismatch: Mismatch) -> _Baseline:
     return mismatch.question, mismatch.expected.time_ns
 
 
-def _is_like(change: Change, other: Change | None) -> bool:
-    return other is not None and change.operation == other.operation
+def _readings_since(changes: int, readings: Sequence[TwinReading]) -> list[TwinReading]:
+    """Return the last answered reading of a twin that had at most so many changes, and all later ones."""
+    answered = [one for one in readings if one.replies.answers]
+    earlier = [one for one in answered if one.changes <= changes]
+    return [*earlier[-1:], *answered[len(earlier) :]]
 
 
 def _names_of(changes: Iterable[Change]) -> frozenset[str]:

@@ -240,7 +240,8 @@ class TwinPurpose(Enum):
 class Twinned(_Entry, frozen=True):
     """A new key that is about to get the changes of another, apart from those with the indexes in `omitted`.
 
-    If the original `is_reference`, the twin gets only the changes before that object was first read.
+    If the original `is_reference`, the twin gets only the changes before that object was first read. One that
+    `is_mirror` gets them at their original intervals, to time a queued change without a key.
     """
 
     key: str
@@ -250,6 +251,7 @@ class Twinned(_Entry, frozen=True):
     is_for_expiry: bool = False
     is_for_recurrence: bool = False
     is_for_queue: bool = False
+    is_mirror: bool = False
 
     @classmethod
     def of(cls, key: str, original: str, purpose: TwinPurpose) -> Twinned:

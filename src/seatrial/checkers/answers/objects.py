@@ -178,6 +178,11 @@ class Objects:
     def expiring_since_ns(self, key: str) -> int:
         return self._of(key).expiring_since_ns
 
+    def age_ns(self, key: str, time_ns: int) -> int:
+        """Return an object's age at some time, since its first change that may have set a deadline, or its first."""
+        first_ns = min((one.time_ns for one in self.changes(key)), default=time_ns)
+        return time_ns - (self.expiring_since_ns(key) or first_ns)
+
     def ages_ns(self, key: str) -> list[int]:
         """Return for each change of an object how long after the first that may have set a deadline it was sent."""
         sent_ns = (change.time_ns - change.lasted_ns for change in self.changes(key))

@@ -3,14 +3,14 @@
 A twin gets the changes that its original had shown, then each pending one alone, and finally those without a key. It is
 read after each of these stages, until it shows the change or has had its time. A change may remove only old data, so
 the twin gets those that it has not shown once more at its original's age. A twin that may have expired gets a control.
-So does one whose change without a key seems past. That control gets the change once, when it is as old as the twin was.
+If a change without a key seems past, the original gets a mirror, whose changes keep their intervals (`purges`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import compress, zip_longest
+from itertools import compress, groupby, zip_longest
 from typing import Final, TypeAlias
 
 from seatrial.checkers.answers.actions import (
@@ -26,6 +26,7 @@ from seatrial.checkers.answers.actions import (
 from seatrial.checkers.answers.late_effects import LATENESS_NS
 from seatrial.checkers.answers.log import Change, Question, SurveyKind, Twinned, TwinPurpose, TwinsEnded
 from seatrial.checkers.answers.planner import Planner
+from seatrial.checkers.answers.purges import KeylessLoss
 from seatrial.checkers.answers.queued import QUEUE_WAIT_S_MAX, QUEUE_WAIT_S_MIN
 from seatrial.checkers.answers.rules import Mismatch
 from seatrial.checkers.answers.sequences import Step
@@ -35,6 +36,8 @@ KEYLESS_CHANGES_MAX: Final = 24
 FIRST_PAUSE_S: Final = 0.1  # A quick change must be seen to be quicker than the usual wait before a read.
 LAST_PAUSE_S: Final = 10.0
 WAITS_MAX: Final = 4  # A twin that keeps changing is given up after so many times the longest wait for a stage.
+MIRRORS_MAX: Final = 3  # of each original. The effect of a purge that runs on a timer depends on its phase.
+BURST_NS: Final = 50_000_000  # A mirror gets the changes of each such interval without a pause.
 _Answers: TypeAlias = list[tuple[Question, str, list[str]]]  # the values at each path
 
 
@@ -66,7 +69,7 @@ class QueueTwins:
             yield from self._read_while(self._is_any_unchanged, self._stage_s)
             last_changes = (changes[-1] for changes in stage if changes)
             unshown |= {one.key: one for one in last_changes if self._is_unshown(one)}
-        for keyless in self._groups_of_keyless():
+        for keyless in self._groups_of_keyless() or [[]]:  # Without any, the twins' own changes still need the wait.
             keyless_began_s = self._now_s()
             if keyless:
                 yield from self._send_keyless(keyless)
@@ -74,7 +77,13 @@ class QueueTwins:
                 yield from self._await_late_effects([*unshown.values(), *_first_of_each(keyless)])
             if not self._unexplained():
                 break
-        yield from self._watch_controls(keyless_began_s)
+        late_effects = self._pairs.late_effects
+        ages_ns = [age for one in self._mismatches for age in late_effects.ages_for_controls(one).items()]
+        if ages_ns or self._past_losses():
+            yield from self._await_last_keyless(keyless_began_s)
+        if ages_ns:
+            yield from self._watch_controls(ages_ns)
+        yield from self._watch_mirrors(keyless_began_s)
         yield TwinsEnded.of(TwinPurpose.QUEUE)
 
     def _now_s(self) -> float:
@@ -98,20 +107,24 @@ class QueueTwins:
         first, *later = (changes[start:end] for start, end in zip_longest(starts, starts[1:]))
         return [first, *filter(None, later)]
 
+    def _pending_keyless(self) -> list[Change]:
+        """Return the oldest original's pending changes without a key, which include those of the others."""
+        by_original = ([one for one in changes if not self._has_key(one)] for changes in self._pending.values())
+        return max(by_original, key=len)[-KEYLESS_CHANGES_MAX:]
+
     def _groups_of_keyless(self) -> list[list[PlannedChange]]:
-        """Return the oldest original's changes without a key, which include those of the others, in one or two groups.
+        """Return the pending changes without a key in up to two groups.
 
         An operation that was last sent before an original existed comes second. If it is long past, it would empty the
         twin, which then could not show what the other operations do.
         """
-        by_original = ([one for one in changes if not self._has_key(one)] for changes in self._pending.values())
-        keyless = max(by_original, key=len)[-KEYLESS_CHANGES_MAX:]
+        keyless = self._pending_keyless()
         creations = (one for key in self._pending for one in self._pairs.objects.changes(key)[:1])
         youngest_ns = max((one.time_ns for one in creations), default=0)
         met_by_all = {one.operation for one in keyless if one.time_ns >= youngest_ns}
-        first = [self._planned_keyless(one) for one in keyless if one.operation in met_by_all]
-        second = [self._planned_keyless(one) for one in keyless if one.operation not in met_by_all]
-        return [first, second] if first and second else [first or second]
+        recent = [self._planned_keyless(one) for one in keyless if one.operation in met_by_all]
+        older = [self._planned_keyless(one) for one in keyless if one.operation not in met_by_all]
+        return [group for group in (recent, older) if group]
 
     def _planned_keyless(self, change: Change) -> PlannedChange:
         requests = self._planner.requests
@@ -144,46 +157,58 @@ class QueueTwins:
                 return
             pause_s = min(max(POLL_S_MIN, waited_s / 4), LAST_PAUSE_S, seconds - waited_s) if has_paused else 0
             has_paused = True
-            yield Pause(max(pause_s, FIRST_PAUSE_S))
+            until_fault_s = self._until_fault_s()
+            yield Pause(max(until_fault_s if 0 < until_fault_s < pause_s + FIRST_PAUSE_S else pause_s, FIRST_PAUSE_S))
+
+    def _until_fault_s(self) -> float:
+        """Return how soon the twins' last change without a key is as old as the originals' was at the fault.
+
+        Only a reading at that time can show that a change is slow, if it is barely so.
+        """
+        fault_ns = max(self._pairs.queued.next_fault_ns(one.since) for one in self._mismatches)
+        original_ns = max((one.time_ns for one in self._pending_keyless()), default=fault_ns)
+        return (self._last_keyless_ns() + fault_ns - original_ns) / 1e9 - self._now_s()
+
+    def _last_keyless_ns(self) -> int:
+        """Return the time of the last change without a key that the twins have met, or 0."""
+        met = (one for key in self._twins.values() for one in self._pairs.objects.keyless_changes(key))
+        return max((one.time_ns for one in met), default=0)
 
     def _unexplained(self) -> list[Mismatch]:
         return [one for one in self._mismatches if not self._pairs.late_effects.is_like_twins(one)]
 
     def _await_late_effects(self, unshown: Sequence[PlannedChange]) -> Iterator[Action]:
         """Wait for the twins, and repeat these changes when they are as old as the youngest original that differs."""
-        began_s, age_ns = self._now_s(), self._pairs.late_effects.age_ns
+        began_s, age_ns = self._now_s(), self._pairs.objects.age_ns
         ages_ns = (age_ns(key, one.replies.ended_ns) for one in self._unexplained() for key in one.pending)
         if unshown and (age_s := min(ages_ns, default=0) / 1e9):
             changes = (one for key in self._twins.values() for one in self._pairs.objects.changes(key))
             changed_ns = max((one.time_ns for one in changes), default=0)
             remaining_s = min(changed_ns / 1e9 + age_s - began_s, self._patience_s)
-            yield from self._read_while(lambda: bool(self._unexplained()), remaining_s)
+            if remaining_s > 0:  # A needless reading would make the previous request look quicker by its duration.
+                yield from self._read_while(lambda: bool(self._unexplained()), remaining_s)
             if self._unexplained():
                 yield Send([unshown])
-        yield from self._await_explanation(max(self._wait_s_max, began_s + self._patience_s - self._now_s()))
+        patience_s = max(self._wait_s_max, began_s + self._patience_s - self._now_s())
+        yield from self._await_explanation(list(self._twins.values()), self._unexplained, patience_s)
 
-    def _await_explanation(self, patience_s: float) -> Iterator[Action]:
-        """Wait until the twins have stopped changing, because they may lag. Wait longer if they explain too little."""
-        last, changed_s = self._answers(), self._now_s()
+    def _await_explanation(
+        self, keys: Sequence[str], unexplained: Callable[[], Sequence[object]], patience_s: float
+    ) -> Iterator[Action]:
+        """Wait until these twins have stopped changing, because they may lag, and longer if they explain too little."""
+        last, changed_s = self._answers(keys), self._now_s()
 
         def is_wanted() -> bool:
             nonlocal last, changed_s
-            if (answers := self._answers()) != last:
+            if (answers := self._answers(keys)) != last:
                 last, changed_s = answers, self._now_s()
-            return self._now_s() - changed_s < (patience_s if self._unexplained() else self._stage_s)
+            return self._now_s() - changed_s < (patience_s if unexplained() else self._stage_s)
 
-        yield from self._read_while(is_wanted, max(patience_s, WAITS_MAX * self._wait_s_max))
+        yield from self._read_while(is_wanted, max(patience_s, WAITS_MAX * self._wait_s_max), keys)
 
-    def _watch_controls(self, keyless_began_s: float) -> Iterator[Action]:
-        """Give a control to each twin that may merely have expired or whose change seems past, and let it age."""
-        late_effects = self._pairs.late_effects
-        ages_ns = [age for one in self._mismatches for age in late_effects.ages_for_controls(one).items()]
-        past = late_effects.losses_after_past_changes(self._mismatches)
-        ages_ns += [(loss.question.key, loss.twin_age_ns) for loss in past]
+    def _watch_controls(self, ages_ns: Sequence[tuple[str, int]]) -> Iterator[Action]:
+        """Give a control to the twin of each of these originals, and read it until it is older than each age."""
         controls = {original: self._planner.requests.new_key() for original in dict(ages_ns)}
-        if not controls:
-            return
-        yield from self._await_last_keyless(keyless_began_s)
         changes = {original: self._changes_of_control(original, key) for original, key in controls.items()}
         entries = {one: Twinned.of(key, self._twins[one], TwinPurpose.QUEUE) for one, key in controls.items()}
         keys = list(controls.values())
@@ -191,23 +216,54 @@ class QueueTwins:
         yield from self._read_while(lambda: any(map(self._planner.is_queue_worth_awaiting, keys)), self._stage_s, keys)
         yield Send([some[1:] for some in changes.values()])
         for original, age_ns in sorted(ages_ns, key=lambda one: one[1]):
-            remaining_ns = age_ns + LATENESS_NS - late_effects.age_ns(controls[original], self._planner.now_ns())
+            remaining_ns = age_ns + LATENESS_NS - self._pairs.objects.age_ns(controls[original], self._planner.now_ns())
             yield from self._read_while(lambda: True, remaining_ns / 1e9, keys)
-        if past:
-            yield Send([_first_of_each([self._planned_keyless(loss.change) for loss in past])])
-            yield from self._time_keyless(sorted(loss.had_ns / 1e9 for loss in past if loss.had_ns), keys)
 
-    def _time_keyless(self, times_s: Sequence[float], keys: Sequence[str]) -> Iterator[Action]:
-        """Read the controls at each of these times after the change that they have just got."""
-        began_s = self._now_s()
-        for time_s in times_s:
-            if (remaining_s := began_s + min(time_s, self._patience_s) - self._now_s()) > 0:
-                yield from self._read_while(lambda: True, remaining_s, keys)
+    def _past_losses(self) -> list[KeylessLoss]:
+        return self._pairs.late_effects.losses_after_past_changes(self._mismatches)
+
+    def _watch_mirrors(self, keyless_began_s: float) -> Iterator[Action]:
+        """Give mirrors to the originals whose change seems past. They get as much time as the twins have needed."""
+        for attempt in range(MIRRORS_MAX):
+            if not (losses := self._past_losses()):
+                return
+            originals = dict.fromkeys(loss.question.key for loss in losses)
+            mirrors = {original: self._planner.requests.new_key() for original in originals}
+            entries = (Twinned(key, original, is_for_queue=True, is_mirror=True) for original, key in mirrors.items())
+            yield Experiment([Twin(entry.key, (), entry=entry) for entry in entries])
+            yield from self._send_at_intervals(self._timeline(mirrors, min(loss.change.time_ns for loss in losses)))
+            needed_s = max(loss.ended_ns for loss in losses) / 1e9 - keyless_began_s
+            patience_s = max(needed_s, self._stage_s) + attempt  # Equal intervals could meet a timer in the same phase.
+            yield from self._await_explanation(list(mirrors.values()), self._past_losses, patience_s)
+
+    def _timeline(self, mirrors: Mapping[str, str], since_ns: int) -> list[tuple[int, PlannedChange]]:
+        """Return the mirrors' changes with their original times. Those without a key begin by `since_ns`."""
+        timeline: list[tuple[int, PlannedChange]] = []
+        for original, key in mirrors.items():
+            times_ns = (one.time_ns for one in self._pairs.objects.changes(original))
+            timeline += zip(times_ns, self._planner.changes_of(original, key), strict=True)
+        since_ns = min([since_ns, *(time_ns for time_ns, _ in timeline)])
+        keyless = [one for one in self._pending_keyless() if one.time_ns >= since_ns]
+        # A run cannot afford to repeat all of an old object's life. Younger data only makes a mirror keep more.
+        start_ns = max([since_ns, *(time_ns for time_ns, _ in timeline), *(one.time_ns for one in keyless)])
+        start_ns -= round(self._patience_s * 1e9)
+        timeline = [(max(time_ns, start_ns), change) for time_ns, change in timeline]
+        timeline += [(one.time_ns, self._planned_keyless(one)) for one in keyless if one.time_ns > start_ns]
+        return sorted(timeline, key=lambda one: one[0])
+
+    def _send_at_intervals(self, timeline: Sequence[tuple[int, PlannedChange]]) -> Iterator[Action]:
+        """Send changes in bursts. Those of different objects overlap, but none overlaps one without a key."""
+        declared, shift_ns = self._pairs.settings.declared, self._planner.now_ns() - timeline[0][0]
+        for _, group in groupby(timeline, lambda one: (one[0] // BURST_NS, declared[one[1].step.operation].has_key)):
+            times_ns, changes = zip(*group, strict=True)
+            if (remaining_ns := times_ns[0] + shift_ns - self._planner.now_ns()) > 0:
+                yield Pause(remaining_ns / 1e9)
+            keys = dict.fromkeys(one.key for one in changes)
+            yield Send([[one for one in changes if one.key == key] for key in keys])
 
     def _await_last_keyless(self, began_s: float) -> Iterator[Action]:
-        """Give the last change without a key as much time as the first has had, so that it cannot reach a control."""
-        met = (one for key in self._twins.values() for one in self._pairs.objects.keyless_changes(key))
-        if sent_ns := max((one.time_ns for one in met), default=0):
+        """Give the last change without a key as much time as the first has had, so that it reaches no new object."""
+        if sent_ns := self._last_keyless_ns():
             yield from self._read_while(lambda: True, sent_ns / 1e9 - began_s)
 
     def _changes_of_control(self, original: str, control: str) -> list[PlannedChange]:
@@ -218,11 +274,11 @@ class QueueTwins:
         are_kept = (one not in pending or declared[one.operation].expires for one in of_original)
         return [*changes[:1], *compress(changes[1:], are_kept)]
 
-    def _answers(self) -> _Answers:
-        """Return the compared values of the last answers about the twins."""
+    def _answers(self, keys: Sequence[str] = ()) -> _Answers:
+        """Return the compared values of the last answers about the twins, or about these keys."""
         values = []
         for read, habits in self._pairs.habits.items():
-            for question in (Question(read, key) for key in self._twins.values()):
+            for question in (Question(read, key) for key in keys or self._twins.values()):
                 replies = self._pairs.replies.get(question)
                 fields = replies.answers[0].fields if replies else {}
                 values += [(question, path, fields[path]) for path in fields if not habits.is_ignored_over_time(path)]

@@ -36,6 +36,7 @@ class QueueCase:
             out, which removes those that are at least `row_age_s` old.
         pace: How `maintain` without a key spends `work_s`, if not as a fixed delay. It waits for the next of the
             "ticks" of that length, or needs that long for each of the "lists" or "rows".
+        resets: Whether `maintain` has that mark.
         grace_s: If set, `drop` is answered with 202, and applied after this time.
         ttl_s: If set, a list expires this long after its creation. Only if it `declares_ttl` is `create` marked.
         has_engine: Whether the run knows that its time is virtual, and so waits longer.
@@ -51,6 +52,7 @@ class QueueCase:
     work_s: float = 0.7
     pace: str = ""
     row_age_s: float = 0
+    resets: bool = False
     grace_s: float = 0
     ttl_s: float = 0
     declares_ttl: bool = True
@@ -265,6 +267,7 @@ class QueueStore(Store):
             weight = 3 if name in ("add", "maintain") else 1  # Every run then uses them.
             expires = name == "create" and bool(settings.ttl_s) and settings.declares_ttl
             traits = {"has_key": has_key, "weight": weight, "expires": expires}
+            traits["resets"] = name == "maintain" and settings.resets
             operations.append(Operation(name=name, send=send, arguments=arguments, **traits))
         describe = method_of(self.describe)
         operations.append(Operation(name="describe", send=describe, reads=True, settles_within=settings.settles_within))

@@ -4,14 +4,16 @@ Set SEATRIAL_TEST_STORES=5000 to try more generated stores than usual.
 """
 
 import os
+from dataclasses import replace
 
 import pytest
-from tests.harness.trial.live.generated_store import now, record_of
+from tests.harness.trial.live.generated_store import EPISODES, now, record_of
 from tests.harness.trial.live.http_store import Documents
 from tests.harness.trial.live.queue_store import QueueCase, QueueStore, verdict_of
 from tests.harness.trial.live.test_declared_stores import case_of
 
 from seatrial.assumptions import Edition
+from seatrial.checkers.answers.log import Change, Faulted
 from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.operations import QUEUED_CHANGES
 from seatrial.checkers.problems import OmissionKind
@@ -152,13 +154,51 @@ def test_a_removal_that_a_restart_completes_is_no_loss(case):
     assert (verdict_of(result), "queued changes" in omitted(result)) == ("VALID", True)
 
 
-@pytest.mark.parametrize("work_s", [0.01, 0.7], ids=["done before the read", "done before the fault"])
+@pytest.mark.parametrize("work_s", [0.01, 0.7, 1.1], ids=["done before the read", "done later", "done just in time"])
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("replays", "UNKNOWN")])
 def test_a_past_purge_does_not_explain_what_a_restart_takes_from_older_objects(work_s, damage, verdict):
     result, has_served_damage = outcome_of(
         QueueCase(damage=damage, work="ages", work_s=work_s, row_age_s=1.2, objects=4)
     )
     assert (verdict_of(result), has_served_damage) == (verdict, bool(damage))
+
+
+@pytest.mark.parametrize(("damage", "work_s", "verdict"), [("", 3, "VALID"), ("replays", 0.01, "UNKNOWN")])
+def test_a_purge_that_is_marked_as_a_reset_is_timed_too(damage, work_s, verdict):
+    result, _ = outcome_of(QueueCase(damage=damage, work="ages", work_s=work_s, row_age_s=1.2, resets=True, objects=4))
+    assert verdict_of(result) == verdict
+
+
+def test_a_replayed_purge_that_is_slower_on_twins_leaves_the_log_of_a_sound_store():
+    """No rule can tell these apart, so the manual states this limit."""
+    sound = QueueCase(work="ages", work_s=3.2, row_age_s=1.2, objects=4)
+    log = record_of(QueueStore(sound)).observed.claims.operations.log
+    fault_ns = max(entry.time_ns for entry in log if isinstance(entry, Faulted))
+    purges = (entry for entry in log if isinstance(entry, Change) and entry.operation == "maintain")
+    durations_s = iter([0.5 if 0 < fault_ns - one.time_ns < 1.5e9 else sound.work_s for one in purges])
+
+    class QuickBeforeFault(QueueStore):
+        """Ends the purges before the last fault after 0.5 s, when they spare the new rows, and replays them in it."""
+
+        def restart(self, episode):
+            self.settings = replace(sound, damage="replays" if episode == EPISODES - 1 else "")
+            super().restart(episode)
+
+        async def change(self, name, *arguments):
+            if name == "maintain":
+                self.settings = replace(self.settings, work_s=next(durations_s))
+            return await super().change(name, *arguments)
+
+    destructive = QuickBeforeFault(sound)
+    assert record_of(destructive).observed.claims.operations.log == log
+    assert destructive.has_served_damage
+
+
+@pytest.mark.parametrize("seed", [11, 50, 52, 54])
+@pytest.mark.sampled(1)
+def test_a_purge_on_a_timer_is_tried_in_several_phases(seed):
+    result, _ = outcome_of(QueueCase(work="ages", pace="ticks", work_s=5, row_age_s=1.2, objects=None, seed=seed))
+    assert verdict_of(result) == "VALID"
 
 
 def test_a_replayed_purge_is_a_finding_if_the_read_declares_its_time():
