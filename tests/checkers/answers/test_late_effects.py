@@ -729,3 +729,75 @@ def test_the_rows_of_a_twin_on_two_nodes_do_not_add_up_to_what_was_lost():
     log = across_fault(Log(), "compact", rows(1, 2), rows())
     follow_twin(log, [("create", rows()), ("add", (rows(1), rows())), ("compact", rows(1)), ("", rows())])
     assert log.comparison.pairs.late_effects.undecided
+
+
+@pytest.mark.parametrize(("before", "after", "suspects"), [(rows(), rows("a"), set()), (rows("a"), rows(), ROWS)])
+def test_the_first_answer_of_a_twin_is_a_gain_if_its_first_change_was_pending(before, after, suspects):
+    log = Log()
+    log.queue("create", "n2")
+    log.queue("tidy", "n2")
+    log.read({"n2": before})
+    log.fault()
+    log.check({"n2": after})
+    try_twin(log, rows("x"), ("create", "tidy"), first=rows("x"))
+    assert log.suspects == suspects
+
+
+def test_the_removal_by_an_earlier_change_that_was_done_explains_no_loss():
+    log = Log()
+    log.change("create", "n2")
+    log.change("add", "n2")
+    log.change("pop", "n2")
+    log.queue("tidy", "n2")
+    log.read({"n2": rows("a")})
+    log.fault()
+    log.check({"n2": rows()})
+    follow_twin(log, [("create", rows()), ("add", rows("x", "y")), ("pop", rows("x")), ("tidy", rows("x"))])
+    assert log.suspects == ROWS
+
+
+def test_an_old_twin_needs_a_control_even_if_only_its_first_reading_had_the_object():
+    log = across_fault(Log(), "tidy", rows(1), None)
+    log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
+    log.change("create", "n7")
+    for answer in (rows(1), None):
+        log.wait(20)
+        log.read({"n7": answer})
+    (mismatch,) = log.comparison.decisions.suspects()
+    assert log.comparison.pairs.late_effects.ages_for_controls(mismatch).keys() == {"n2"}
+
+
+@pytest.mark.parametrize(("earlier", "is_decided"), [(rows(1, 2, 3), False), (rows(1), True)])
+def test_only_a_loss_shows_how_many_values_a_change_without_a_key_has_left(earlier, is_decided):
+    log = Log()
+    log.change("create", "n2")
+    log.read({"n2": earlier})
+    log.queue("compact")
+    log.read({"n2": rows(1, 2)})
+    log.change("add", "n2")
+    log.read({"n2": rows(1, 2, 4, 5)})
+    log.fault()
+    log.check({"n2": rows(5)})
+    try_twin(log, rows(5), first=rows(1, 2, 4, 5), delay_s=5)
+    assert not log.suspects
+    assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
+
+
+def test_a_loss_is_timed_by_the_operation_that_began_it_and_ends_with_its_last_removal():
+    log = Log(Declaration(name="purge", has_key=False))
+    log.queue("purge")
+    log.wait(5)
+    across_fault(log, "compact", rows(1, 2), rows())
+    log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
+    for operation, answer in [("create", rows()), ("add", rows(1, 2)), ("purge", rows(2)), ("compact", rows())]:
+        log.change(operation, "n7")
+        last = log.read({"n7": answer})
+    (loss,) = log.comparison.pairs.late_effects.losses_after_past_changes(log.comparison.decisions.suspects())
+    assert (loss.change.operation, loss.ended_ns) == ("purge", last.time_ns)
+
+
+def test_the_late_growth_of_a_twin_does_not_make_a_change_without_a_key_slow():
+    log = across_fault(Log(), "compact", rows(1, 2), rows(), read_after_s=1)
+    later = [*[("", rows())] * 3, ("", rows(3))]
+    follow_twin(log, [("create", rows()), ("add", rows(1, 2)), ("compact", rows()), *later])
+    assert log.comparison.pairs.late_effects.undecided

@@ -284,3 +284,39 @@ def test_later_mirrors_follow_at_growing_intervals():
     experiment = retention("create add compact", row_age_s=1.5, delay_s=0.3, age_s=2)
     first_s, second_s, third_s = (sent[0][1] for sent in experiment.of_mirrors)
     assert 3 <= second_s - first_s < third_s - second_s - 0.4 < 6
+
+
+def test_a_change_that_was_done_does_not_share_the_stage_of_a_pending_one():
+    assert Experiment("create tidy add", {"tidy": NEVER}).run()[0][:3] == ["create", "tidy", "add"]
+
+
+def test_an_operation_that_followed_an_object_s_creation_is_sent_at_once():
+    purge = Declaration(name="purge", has_key=False)
+    experiment = Experiment("create purge add compact", {"compact": 1, "purge": NEVER}, purge)
+    assert experiment.run()[0][:4] == ["create", "add", "purge", "compact"]
+
+
+def test_a_change_is_not_repeated_before_a_twin_is_as_old_as_a_young_original():
+    experiment = retention("create add compact", row_age_s=0.8, delay_s=0, age_s=0.9)
+    assert experiment.sent[-1][1] - experiment.sent[1][1] >= 0.9
+
+
+@pytest.mark.parametrize(("row_age_s", "delay_s", "has_mirror"), [(10, 0.3, True), (0, 40, False)])
+def test_a_control_or_a_mirror_is_made_only_once_the_repeated_change_has_had_its_time(row_age_s, delay_s, has_mirror):
+    experiment = retention("create add compact", row_age_s, delay_s, age_s=12 if has_mirror else 15)
+    assert bool(experiment.of_mirrors) == has_mirror != bool(experiment.of_control)
+    first_s, repeated_s = (time_s for name, time_s, _ in experiment.sent if name == "compact")
+    _, made_s, _ = (experiment.of_mirrors[0] if has_mirror else experiment.of_control)[0]
+    read_s = (
+        max(one.time_ns for one in experiment.log.entries if getattr(one, "question", None) == ("get", "n10")) / 1e9
+    )
+    lost_s = repeated_s + delay_s if has_mirror else first_s + delay_s
+    assert made_s >= read_s >= lost_s + repeated_s - first_s
+
+
+def test_a_mirror_is_watched_for_as_long_as_it_loses_rows():
+    experiment = Experiment("create add compact", {"compact": 0}, age_s=2)
+    experiment.answer_of_mirror = lambda: rows(*range(20 - int(experiment.now_s() - experiment.of_mirrors[-1][0][1])))
+    experiment.run()
+    assert len(experiment.of_mirrors) == 1
+    assert not (experiment.log.suspects or experiment.log.comparison.pairs.late_effects.undecided)

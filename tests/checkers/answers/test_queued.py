@@ -191,3 +191,13 @@ def test_a_read_without_a_key_awaits_the_changes_of_every_object(operation):
     assert not queued.are_all_done(log.read({}, names=["n2"]))
     assert queued.are_all_done(log.read({"n3": rows()})) == (operation == "tidy")
     assert not queued.is_awaited(UNUSED_KEY)
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+def test_an_object_is_not_done_until_the_last_change_without_a_key_has_had_its_time(is_older):
+    log = created(SETTLING) if is_older else Log(SETTLING)
+    log.queue("compact")
+    log.wait(3)
+    log.change("add", "n2")
+    log.queue("compact")
+    assert not log.comparison.pairs.queued.is_done("n2", log.read({"n2": rows(1)}))
