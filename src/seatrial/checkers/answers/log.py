@@ -168,7 +168,7 @@ class Faulted(_Entry, frozen=True):
     """The injection of a fault, when so many `episodes` had begun.
 
     A fault that `slows_links` keeps every node running and reachable, and has the cohort's changes sent through it.
-    Only queued changes need the time. It is 0 until one has been sent, and in logs from before release 0.10.
+    The time is 0 in logs from before release 0.10.
     """
 
     episodes: int

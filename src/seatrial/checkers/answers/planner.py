@@ -99,9 +99,6 @@ class Planner:
         last = ((habits, self._pairs.replies.get(Question(read, key))) for read, habits in self._pairs.habits.items())
         return not any(replies and habits.exists(replies.answers[0]) for habits, replies in last)
 
-    def has_queued_changes(self) -> bool:
-        return self._pairs.queued.has_any
-
     def is_watching_queue_twins(self) -> bool:
         """Return whether twins are waiting for queued changes. If that is cancelled, it must begin again."""
         return self._pairs.late_effects.has_open_experiment

@@ -123,7 +123,7 @@ class CohortCheck:
                 severity=Severity.of(set(filter(event.has, Trait))),
                 slows_links=self._slows_links,
                 moves_clocks=event.has(Trait.MOVES_CLOCKS),
-                time_ns=self._log.now_ns() if self._planner.has_queued_changes() else 0,
+                time_ns=self._log.now_ns(),
             )
         )
         if self._absence_s:
