@@ -801,3 +801,18 @@ def test_the_late_growth_of_a_twin_does_not_make_a_change_without_a_key_slow():
     later = [*[("", rows())] * 3, ("", rows(3))]
     follow_twin(log, [("create", rows()), ("add", rows(1, 2)), ("compact", rows()), *later])
     assert log.comparison.pairs.late_effects.undecided
+
+
+def test_a_twin_that_is_first_read_after_a_change_without_a_key_has_gained_its_values():
+    log = Log()
+    log.queue("create", "n2")
+    log.queue("compact")
+    log.read({"n2": rows()})
+    log.fault()
+    log.check({"n2": rows("a")})
+    log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
+    log.queue("create", "n7")
+    log.queue("compact")
+    log.read({"n7": rows("x")})
+    log.add(TwinsEnded.of(TwinPurpose.QUEUE))
+    assert not log.suspects
