@@ -78,7 +78,7 @@ func TestDataSurvivesARestartOfAllNodes(t *testing.T) {
 func TestDataSurvivesAPowerFailureOfAllNodes(t *testing.T) {
 	c := start(t, 3)
 	needSurvival(t, c, "power-failure")
-	need(t, c.Traits().LosesPower, "runs without the tracking of its writes")
+	need(t, c.Traits().LosesPower, "makes writes that are not tracked")
 	write(t, c, 1, 5)
 	c.PowerFailure(c.Nodes()...)
 	c.Restart(c.Nodes()...)

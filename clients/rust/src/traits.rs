@@ -14,7 +14,7 @@ pub struct Traits {
     pub changes_members: bool,
     /// Whether the leader can be asked to hand over.
     pub transfers_leadership: bool,
-    /// Whether the nodes' writes are tracked, which `power_failure` requires.
+    /// Whether the nodes' writes are tracked, which `power_failure` requires. Those through io_uring are not.
     pub loses_power: bool,
     /// The Raft group that holds the keys, if it is not the default one.
     pub key_group: Option<String>,

@@ -37,6 +37,7 @@ from seatrial.history import OpType
 from seatrial.scenario.brokers import CLIENT_ID, Brokers
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NotDone, until_done
+from seatrial.text.wording import plural
 
 Value: TypeAlias = int | str | bytes
 ATTEMPT_S: Final = 1.5
@@ -87,11 +88,13 @@ class Log:
     async def create(self, *, timeout: float = TIMEOUT_S) -> None:
         """Create the topic unless it exists, and wait until each partition has a leader.
 
+        A system without CreateTopics may create the topic by itself. Its further partitions then remain unused.
+
         Args:
             timeout: The time limit in seconds.
 
         Raises:
-            Unavailable: No node is running, or the topic was not ready in time.
+            Unavailable: No node is running, or the topic was not ready in time or has too few partitions.
         """
         async with self._creating:
             if self._created:
@@ -104,11 +107,22 @@ class Log:
                 raise Unavailable(f"cannot create topic {self.topic}: no node is running", definite=True)
             replication = self._replication or len(self._cluster.nodes)
             try:
-                await create_topic(
-                    endpoints, self.topic, partitions=self.partitions, replication=replication, timeout=timeout
+                size = await create_topic(
+                    endpoints,
+                    self.topic,
+                    partitions=self.partitions,
+                    replication=replication,
+                    timeout=timeout,
+                    any_size=True,
                 )
             except SetupFailed as error:
                 raise Unavailable(str(error), definite=False) from error
+            if size < self.partitions:
+                raise Unavailable(
+                    f"the system does not answer CreateTopics, and has created topic {self.topic} by itself with "
+                    f"{plural(size, 'partition')}; set its default number of partitions to {self.partitions}",
+                    definite=False,
+                )
             self._created = True
 
     async def append(
@@ -369,8 +383,7 @@ class Log:
         async def attempt(turn: int, seconds: float) -> tuple[list[tuple[int, Value]], int]:
             client = await self._brokers.client(None if from_leader else via, renew=turn > 0)
             try:
-                async with asyncio.timeout(seconds):
-                    return await self._read_once(client, partition, start, via, from_leader=from_leader)
+                return await self._read_once(client, partition, start, via, seconds, from_leader=from_leader)
             except (Incomplete, *CLIENT_ERRORS) as error:
                 raise NotDone(format_error(error), definite=True) from error
 
@@ -380,9 +393,9 @@ class Log:
             return found
 
     async def _read_once(
-        self, client: AIOKafkaClient, partition: int, start: int, via: int | None, *, from_leader: bool
+        self, client: AIOKafkaClient, partition: int, start: int, via: int | None, seconds: float, *, from_leader: bool
     ) -> tuple[list[tuple[int, Value]], int]:
-        """Read a partition from the offset `start`, without retries.
+        """Read a partition from the offset `start` within `seconds`, without retries.
 
         Return the (offset, value) pairs and the node that served them. The records are fetched from the node `via`, or
         from the leader if it is None. The read ends at the leader's high watermark if `from_leader` is true, and
@@ -390,18 +403,24 @@ class Log:
         """
         place = TopicPartition(self.topic, partition)
         end: int | None = None
-        server = via
+        server, deadline = via, asyncio.get_running_loop().time() + seconds
         if from_leader:
-            leader = await self._brokers.leader(client, partition)
-            end = await high_watermark(client, leader, place)
+            async with asyncio.timeout_at(deadline):
+                leader = await self._brokers.leader(client, partition)
+                end = await high_watermark(client, leader, place)
             server = leader if via is None else via
         assert server is not None, "a read from a follower must name the node"
         found: list[Any] = []
         position = start
-        while end is None or position < end:
-            position, more, watermark = await fetch(client, server, place, position)
-            found += more
-            end = watermark if end is None else end
+        try:
+            async with asyncio.timeout_at(deadline):
+                while end is None or position < end:
+                    position, more, watermark = await fetch(client, server, place, position)
+                    found += more
+                    end = watermark if end is None else end
+        except TimeoutError as error:
+            expected = "" if end is None else f", although the high watermark is {end}"
+            raise Incomplete(f"node {server} returned no record from offset {position} in time{expected}") from error
         return [(record.offset, _decoded(record)) for record in found if record.offset >= start], server
 
     # -- one attempt

@@ -79,6 +79,7 @@ def up(system, directory, *options):
         ready = json.loads(process.stdout.readline())
         assert ready["api"] >= 1 and ready["version"]
         with httpx.Client(base_url=ready["control"], timeout=120, trust_env=False) as control:
+            control.traits = ready["traits"]
             yield control
         process.stop()
 

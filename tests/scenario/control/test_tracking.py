@@ -5,6 +5,8 @@ import json
 import random
 import shutil
 import signal
+import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -22,6 +24,7 @@ NO_SYNC = ('if (unsynced) must(!fdatasync(wal), "sync");', "")
 HANDLER = ("#include <poll.h>", "#include <poll.h>\n#include <signal.h>\nstatic void ignore(int number) {}")
 RECENT = {"written_back_s": 60}  # With this setting, the last write is recent even on a busy host.
 CATCHES_A_SIGNAL = "import signal; signal.signal(signal.SIGUSR1, print)"
+SETS_UP_A_RING = "import ctypes; assert ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)) >= 0"
 NEEDS_PRIVILEGES = """
 if "NoNewPrivs:\\t1" in open("/proc/self/status").read():
     sys.exit("sudo: The no new privileges flag is set")
@@ -292,6 +295,16 @@ def test_the_signals_of_a_runtime_do_not_prevent_tracking(tmp_path, program, fil
     (tmp_path / "s.toml").write_text(f'name = "s"\ncommand = {command}\nports.peer = 7000\n')
     with up("s.toml", tmp_path, "--nodes", "1") as control:
         post(control, "/nodes/power-failure", nodes=[1])
+
+
+@pytest.mark.parametrize("has_ring", [False, True])
+def test_the_traits_say_whether_a_power_failure_can_work(tmp_path, has_ring):
+    if has_ring and (has_opaque_rings() or subprocess.run([sys.executable, "-c", SETS_UP_A_RING]).returncode):
+        pytest.skip("this host does not allow io_uring")
+    system = python_store(tmp_path, f"{SETS_UP_A_RING if has_ring else ''}\n{REFUSING_STORE}")
+    with up(system, tmp_path, "--nodes", "1") as control:
+        assert control.traits["loses_power"] is not has_ring
+        assert control.post("/nodes/power-failure", json={"nodes": [1]}).is_success is not has_ring
 
 
 def test_a_tracked_node_inherits_no_ignored_signal_from_the_launcher(tmp_path):

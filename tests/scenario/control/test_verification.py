@@ -136,6 +136,16 @@ def test_records_are_checked(tmp_path, loses):
             create_topic_with_own_client(control, "t", 2)
         verdict = post(control, "/verify")
         assert verdict["validity"] == ("INVALID" if loses else "VALID"), verdict["summary"]
+        after_failure = post(control, "/verify", failure="it failed", blames_system=False)
+        assert ("partition-log: INVALID" in after_failure["findings"]) == loses
+
+
+def test_the_records_of_a_failed_test_are_no_finding_merely_because_they_were_not_read(tmp_path):
+    with up("builtin", tmp_path, "--nodes", "1") as control:
+        post(control, "/topics", topic="t")
+        post(control, "/topics/produce", topic="t", value="a")
+        verdict = post(control, "/verify", failure="it failed", blames_system=False)
+        assert (verdict["validity"], verdict["findings"]) == ("UNKNOWN", "")
 
 
 def create_topic_with_own_client(control, topic, partitions):

@@ -1,11 +1,12 @@
 //! The system under test. An item is a key, or a record if the system has no keys.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::ops::{Deref, RangeInclusive};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use seatrial::{Cluster, Error, Handle, Load, Node, Nodes, Partition, Result};
+use seatrial::{Cluster, Error, Handle, Load, Node, Nodes, Partition, Result, Traits};
 
 /// The time for which a test watches something that must not happen.
 pub const WATCH: Duration = Duration::from_millis(1500);
@@ -25,6 +26,30 @@ pub enum Need {
     Survival(&'static str),
 }
 
+impl Need {
+    /// Returns what the system lacks, as the end of a sentence.
+    fn unmet_by(self, traits: &Traits) -> Option<String> {
+        let reason = match self {
+            Need::Status if !traits.has_status => "has no status".into(),
+            Need::LinearizableKeys if !traits.has_keys => "has no keys".into(),
+            Need::LinearizableKeys if !is_linearizable(traits) => format!("promises only {} reads", traits.consistency),
+            Need::Topics if !traits.has_topics => "has no Kafka endpoint".into(),
+            Need::Members if !traits.changes_members => "cannot add and remove members".into(),
+            Need::Transfers if !traits.transfers_leadership => "cannot transfer its leadership".into(),
+            Need::PowerFailures if !traits.loses_power => "makes writes that are not tracked".into(),
+            Need::Survival(fault) if !traits.survives_on_all_nodes.iter().any(|one| one == fault) => {
+                format!("does not list {fault} in survives_on_all_nodes")
+            }
+            _ => return None,
+        };
+        Some(reason)
+    }
+}
+
+fn is_linearizable(traits: &Traits) -> bool {
+    traits.consistency == "linearizable"
+}
+
 /// The outcome of a test, which may have the error of any crate.
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
@@ -36,12 +61,9 @@ pub fn with_store(nodes: usize, needs: &[Need], test: impl FnOnce(&Store) -> Out
         let (name, value) = option.split_once('=').expect("write SEATRIAL_OPTIONS as NAME=VALUE");
         builder = builder.option(name, value);
     }
-    builder.run(|cluster| {
-        let store = Store::of(cluster)?;
-        match needs.iter().find_map(|&need| store.lacks(need)) {
-            Some(reason) => announce_skip(&reason),
-            None => test(&store),
-        }
+    builder.run(|cluster| match needs.iter().find_map(|need| need.unmet_by(cluster.traits())) {
+        Some(reason) => announce_skip(&reason),
+        None => test(&Store::of(cluster)?),
     })
 }
 
@@ -73,28 +95,6 @@ impl Store {
         Ok(Self { handle, partition })
     }
 
-    fn lacks(&self, need: Need) -> Option<String> {
-        let traits = self.traits();
-        let reason = match need {
-            Need::Status if !traits.has_status => "has no status".into(),
-            Need::LinearizableKeys if !traits.has_keys => "has no keys".into(),
-            Need::LinearizableKeys if !self.is_linearizable() => format!("promises only {} reads", traits.consistency),
-            Need::Topics if !traits.has_topics => "has no Kafka endpoint".into(),
-            Need::Members if !traits.changes_members => "cannot add and remove members".into(),
-            Need::Transfers if !traits.transfers_leadership => "cannot transfer its leadership".into(),
-            Need::PowerFailures if !traits.loses_power => "runs without the tracking of its writes".into(),
-            Need::Survival(fault) if !traits.survives_on_all_nodes.iter().any(|one| one == fault) => {
-                format!("does not list {fault} in survives_on_all_nodes")
-            }
-            _ => return None,
-        };
-        Some(reason)
-    }
-
-    fn is_linearizable(&self) -> bool {
-        self.traits().consistency == "linearizable"
-    }
-
     pub fn load(&self) -> Load {
         Load::of([if self.partition.is_some() { "log" } else { "set" }])
     }
@@ -114,17 +114,21 @@ impl Store {
     /// Waits until a node that is not excluded says that it leads the partition.
     pub fn find_leader_of(&self, partition: &Partition, excluded: impl Nodes) -> Result<Node> {
         let (candidates, began) = (self.others(excluded), Instant::now());
+        let mut named = BTreeMap::new();
         while began.elapsed() < PATIENCE {
             for &node in &candidates {
                 match self.via(node).within(WATCH).partition_leader(partition) {
                     Ok(leader) if leader == Some(node) => return Ok(node),
-                    Ok(_) | Err(Error::Unavailable { .. }) => {}
+                    Ok(leader) => named.insert(node, leader),
+                    Err(Error::Unavailable { .. }) => named.remove(&node),
                     Err(error) => return Err(error),
-                }
+                };
             }
             thread::sleep(POLL);
         }
-        Err(Error::Timeout(format!("none of {candidates:?} led {partition:?} within {PATIENCE:?}")))
+        Err(Error::Timeout(format!(
+            "none of {candidates:?} led {partition:?} within {PATIENCE:?}; they last named these leaders: {named:?}"
+        )))
     }
 
     /// Waits until all nodes agree, if the system shows that.
@@ -156,7 +160,7 @@ impl Store {
 
     /// Asserts that the items exist. If a read may be stale, they get time to appear.
     pub fn expect(&self, items: RangeInclusive<u32>) -> Result<()> {
-        let may_be_stale = self.partition.is_some() || !self.is_linearizable();
+        let may_be_stale = self.partition.is_some() || !is_linearizable(self.traits());
         let began = Instant::now();
         for item in items {
             while !self.has(item)? {

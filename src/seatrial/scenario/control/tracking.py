@@ -21,6 +21,7 @@ from typing import Final, NamedTuple, TypeAlias, cast
 
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.linux.disk_faults import asynchronous_io
 from seatrial.harness.environments.local.linux.signal_handlers import interrupting_signals
 from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.scripted.errors import CheckFailed
@@ -75,6 +76,15 @@ async def tracked_if_harmless(start: Starter, failure_logs: Path | None) -> Asyn
         yield Started(cluster, harm)
 
 
+def sees_all_writes(cluster: ScenarioCluster) -> bool:
+    """Return whether the writes are tracked, and no node has set up an interface that bypasses the filter."""
+    return cluster.machines.tracks_writes_from_start and not asynchronous_io(_processes_of(cluster))
+
+
+def _processes_of(cluster: ScenarioCluster) -> list[int]:
+    return [pid for node in cluster.running() for pid in family(cluster.node_state(node).pid)]
+
+
 def _may_be_due_to_filter(error: ClusterError, elapsed_s: float) -> bool:
     if isinstance(error, NodeExited) and (error.cause or elapsed_s < QUICK_EXIT_S):
         return True
@@ -100,8 +110,7 @@ async def _harm_after_election(cluster: ScenarioCluster) -> str:
 
 
 async def _harm_by_signals(cluster: ScenarioCluster) -> str:
-    processes = [pid for node in cluster.running() for pid in family(cluster.node_state(node).pid)]
-    if signals := await run_shielded(asyncio.to_thread(_harmful_signals, processes)):
+    if signals := await run_shielded(asyncio.to_thread(_harmful_signals, _processes_of(cluster))):
         return f"a node catches signal {min(signals)} without SA_RESTART, so tracking could make its writes fail"
     return ""
 

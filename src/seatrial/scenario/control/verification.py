@@ -110,7 +110,7 @@ class Verification:
             await self._traffics.stop_all()
             await self._cluster.sample_statuses()
             verdicts += map(unknown, [*remarks.doubts, *await self._faults.obstacles(), *doubts])
-            of_cluster = _without_repeats([*self.recorded_verdicts(), *verdicts])
+            of_cluster = _without_repeats([*self.recorded_verdicts(has_failed=bool(failure)), *verdicts])
             of_test = failed_test if blames_system else unknown
             verdicts = [of_test(failure), *of_cluster] if failure else of_cluster
             validity = merge(verdicts)
@@ -181,8 +181,11 @@ class Verification:
         cluster.node_checks.excuse_expected()
         return [one for one in cluster.crashes() if not cluster.may_exit[one.node or 0]]
 
-    def recorded_verdicts(self) -> list[Verdict]:
-        """Return the verdicts that need only the records: on exits, logs, keys and statuses, and earlier ones."""
+    def recorded_verdicts(self, *, has_failed: bool = False) -> list[Verdict]:
+        """Return the verdicts that need only the records: on exits, logs, keys and statuses, and earlier ones.
+
+        A test that `has_failed` gets no final reads, so it is no finding that its Kafka records were never read.
+        """
         cluster = self._cluster
         of_exits = verdict_of_exits(self._crashes())
         with suppress(CheckFailed):  # Its verdicts are recorded.
@@ -191,7 +194,8 @@ class Verification:
         if not any(one.checker == of_exits.checker and one.validity >= of_exits.validity for one in verdicts):
             verdicts.insert(0, of_exits)
         self._of_keys = self._keys.verdicts()
-        verdicts += [*self._of_keys, *self._topics.verdicts()]
+        verdicts += self._of_keys
+        verdicts += [one for one in self._topics.verdicts() if one.validity is Validity.INVALID or not has_failed]
         if cluster.driver.tells_leader and any(sample.role for sample in cluster.records.statuses):
             verdicts += cluster._judged("raft-invariants")
         return _without_repeats(verdicts)
