@@ -28,8 +28,8 @@ func (c *Cluster) Topic(name string, partitions int) []*Partition {
 	return all
 }
 
-// Produce appends a record with acks=all, and returns its offset. Each value must be unique in its topic. The request
-// is repeated as by an idempotent producer, unless you pass [Once].
+// Produce appends a record with acks=all, and returns its offset. Each value may be sent to its topic only once.
+// The request is repeated as by an idempotent producer, unless you pass [Once].
 func (p *Partition) Produce(value string, options ...KeyOption) int64 {
 	p.cluster.t.Helper()
 	offset, err := p.TryProduce(p.cluster.ctx, value, options...)

@@ -9,7 +9,7 @@ type Traits struct {
 	HasTopics           bool   `json:"has_topics"` // whether it has a Kafka endpoint
 	ChangesMembers      bool   `json:"changes_members"`
 	TransfersLeadership bool   `json:"transfers_leadership"`
-	LosesPower          bool   `json:"loses_power"` // whether the writes are tracked, which PowerFailure requires
+	LosesPower          bool   `json:"loses_power"` // whether PowerFailure can work: the writes are tracked, and avoid io_uring
 	KeyGroup            string `json:"key_group"`   // the Raft group that holds the keys, if it is not the default one
 	Consistency         string `json:"consistency"` // of its reads, such as "linearizable" or "eventual"
 	// SurvivesOnAllNodes lists the faults that lose no data even if they hit all nodes: "kill" and "power-failure".

@@ -28,7 +28,7 @@ impl Handle {
         Ok((0..partitions).map(|number| Partition { topic: name.to_owned(), number }).collect())
     }
 
-    /// Appends a record with `acks=all`, and returns its offset. Each value must be unique in its topic.
+    /// Appends a record with `acks=all`, and returns its offset. Each value may be sent to its topic only once.
     ///
     /// The request is repeated as by an idempotent producer, except after [`once`](Self::once).
     pub fn produce(&self, partition: &Partition, value: &str) -> Result<u64> {

@@ -37,7 +37,6 @@ from seatrial.history import OpType
 from seatrial.scenario.brokers import CLIENT_ID, Brokers
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NotDone, until_done
-from seatrial.text.wording import plural
 
 Value: TypeAlias = int | str | bytes
 ATTEMPT_S: Final = 1.5
@@ -88,13 +87,13 @@ class Log:
     async def create(self, *, timeout: float = TIMEOUT_S) -> None:
         """Create the topic unless it exists, and wait until each partition has a leader.
 
-        A system without CreateTopics may create the topic by itself. Its further partitions then remain unused.
+        If the topic exists with more partitions, or the system creates it so by itself, those remain unused.
 
         Args:
             timeout: The time limit in seconds.
 
         Raises:
-            Unavailable: No node is running, or the topic was not ready in time or has too few partitions.
+            Unavailable: No node is running, or the topic was not ready in time.
         """
         async with self._creating:
             if self._created:
@@ -107,22 +106,16 @@ class Log:
                 raise Unavailable(f"cannot create topic {self.topic}: no node is running", definite=True)
             replication = self._replication or len(self._cluster.nodes)
             try:
-                size = await create_topic(
+                await create_topic(
                     endpoints,
                     self.topic,
                     partitions=self.partitions,
                     replication=replication,
                     timeout=timeout,
-                    any_size=True,
+                    may_be_larger=True,
                 )
             except SetupFailed as error:
                 raise Unavailable(str(error), definite=False) from error
-            if size < self.partitions:
-                raise Unavailable(
-                    f"the system does not answer CreateTopics, and has created topic {self.topic} by itself with "
-                    f"{plural(size, 'partition')}; set its default number of partitions to {self.partitions}",
-                    definite=False,
-                )
             self._created = True
 
     async def append(
@@ -336,7 +329,7 @@ class Log:
                 raise Unavailable(
                     f"node {via} could not name the leader of {self.topic}/{partition}: {error}", definite=True
                 ) from error
-            return next(int(leader) for _, number, leader, *_ in answer.topics[0][3] if number == partition)
+            return next((int(leader) for _, number, leader, *_ in answer.topics[0][3] if number == partition), -1)
         client = await self._connected(f"leader of {self.topic}/{partition}", partition, timeout)
         return await self._brokers.leader(client, partition)
 
@@ -384,7 +377,9 @@ class Log:
             client = await self._brokers.client(None if from_leader else via, renew=turn > 0)
             try:
                 return await self._read_once(client, partition, start, via, seconds, from_leader=from_leader)
-            except (Incomplete, *CLIENT_ERRORS) as error:
+            except Incomplete as error:
+                raise NotDone(str(error), definite=True) from error
+            except CLIENT_ERRORS as error:
                 raise NotDone(format_error(error), definite=True) from error
 
         with records.operation(number, Request(f=f, key=key, node=via)) as operation:
@@ -405,9 +400,7 @@ class Log:
         end: int | None = None
         server, deadline = via, asyncio.get_running_loop().time() + seconds
         if from_leader:
-            async with asyncio.timeout_at(deadline):
-                leader = await self._brokers.leader(client, partition)
-                end = await high_watermark(client, leader, place)
+            leader, end = await self._leader_and_end(client, partition, deadline)
             server = leader if via is None else via
         assert server is not None, "a read from a follower must name the node"
         found: list[Any] = []
@@ -420,8 +413,37 @@ class Log:
                     end = watermark if end is None else end
         except TimeoutError as error:
             expected = "" if end is None else f", although the high watermark is {end}"
-            raise Incomplete(f"node {server} returned no record from offset {position} in time{expected}") from error
+            raise Incomplete(f"the read of node {server} had only reached offset {position}{expected}") from error
         return [(record.offset, _decoded(record)) for record in found if record.offset >= start], server
+
+    async def _leader_and_end(self, client: AIOKafkaClient, partition: int, deadline: float) -> tuple[int, int]:
+        """Return a partition's leader according to the client's metadata, and that node's high watermark."""
+        async with asyncio.timeout_at(deadline):
+            leader = await self._brokers.leader(client, partition)
+        try:
+            async with asyncio.timeout_at(deadline):
+                return leader, await high_watermark(client, leader, TopicPartition(self.topic, partition))
+        except TimeoutError as error:
+            raise Incomplete(f"node {leader} did not report its high watermark in time") from error
+
+    async def _find_current_leader(self, partition: int, last_offset: int, timeout: float) -> None:
+        """Refresh the metadata until the leader has committed `last_offset`, or all nodes name it. Raises Unavailable.
+
+        Just after a heal, a deposed leader may still answer, with its old high watermark.
+        """
+
+        async def attempt(turn: int, seconds: float) -> None:
+            deadline = asyncio.get_running_loop().time() + seconds
+            client = await self._brokers.client(renew=turn > 0)
+            try:
+                leader, end = await self._leader_and_end(client, partition, deadline)
+                for node in self._cluster.running() if end <= last_offset else ():
+                    if await self.leader(partition, via=node, timeout=ATTEMPT_S) != leader:
+                        raise Incomplete(f"node {node} does not name node {leader} as the leader")
+            except (Incomplete, Unavailable, *CLIENT_ERRORS) as error:
+                raise NotDone(format_error(error), definite=True) from error
+
+        await until_done(f"leader of {self.topic}/{partition}", attempt, timeout=timeout, attempt_s=READ_ATTEMPT_S)
 
     # -- one attempt
 

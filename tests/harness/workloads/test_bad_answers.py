@@ -6,7 +6,6 @@ import os
 import random
 import signal
 import struct
-import sys
 from contextlib import asynccontextmanager
 
 import msgspec
@@ -23,7 +22,6 @@ from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.registry import Settings, create
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.lifetimes import cancellation
-from seatrial.scenario import Unavailable, local
 from seatrial.server.kafka.backend import BrokerSettings
 from seatrial.server.kafka.dispatch import ClientContext, Dispatcher
 from seatrial.server.kafka.protocol.apis import ApiKey
@@ -227,45 +225,6 @@ def test_a_topic_that_is_created_automatically_replaces_an_empty_answer():
     history, (verdict,) = cancellation.run(run())
     assert verdict.validity is Validity.VALID
     assert {op.key for op in history if op.f == "final-read"} == {"log/0", "log/1", "log/2"}
-
-
-@asynccontextmanager
-async def cluster_of_broker(directory, rewrite, **settings):
-    """Run a cluster of one idle node, whose Kafka endpoint is that of `broker`."""
-    async with broker(rewrite, **settings) as (endpoint,):
-        system = directory / "s.toml"
-        command = json.dumps([sys.executable, "-m", "http.server", "--bind", "{peer_host}", "7000"])
-        system.write_text(f'name = "s"\ncommand = {command}\nports.peer = 7000\nendpoints.kafka = "{endpoint.kafka}"')
-        async with local(system=str(system), nodes=1, well_known=False) as cluster:
-            yield cluster
-
-
-def test_a_test_can_use_a_part_of_an_automatic_topic_but_no_more_than_it_has(tmp_path):
-    async def run():
-        async with cluster_of_broker(tmp_path, no_topics, auto_create_topics=True, default_partitions=3) as cluster:
-            for partitions in (1, 3):
-                log = cluster.log(f"t{partitions}", partitions=partitions)
-                await log.append("a", partition=partitions - 1, retries=False)
-                assert await log.read(partitions - 1) == [(0, "a")]
-            with pytest.raises(Unavailable, match="with 3 partitions; set its default number of partitions to 4"):
-                await cluster.log("large", partitions=4).create()
-
-    cancellation.run(run())
-
-
-def test_a_read_that_gets_no_records_says_where_it_stopped(tmp_path):
-    def without_records(key, body):
-        start = body.find(b"record") - 67  # The batch begins this far before its only value, after its length.
-        return body[: start - 4] + bytes(4) if key == ApiKey.FETCH else body
-
-    async def run():
-        async with cluster_of_broker(tmp_path, without_records) as cluster:
-            log = cluster.log("t")
-            await log.append("record", retries=False)
-            with pytest.raises(Unavailable, match="no record from offset 0 in time, although the high watermark is 1"):
-                await log.read(timeout=2)
-
-    cancellation.run(run())
 
 
 @pytest.mark.full

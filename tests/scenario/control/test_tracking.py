@@ -66,6 +66,7 @@ static int write_under_timer(void) {
 }
 """
 WRITES_UNDER_TIMER = 'must(write_under_timer(), "write");'
+FAILS_IN_PAUSE = 'set_timer(1000); pause(); set_timer(0); must(0, "pause");'
 starts_without_filter = pytest.mark.skipif(bool(cannot_attach()), reason="a filter cannot be attached")
 can_gain_privileges = pytest.mark.skipif(
     bool(unavailable()) or has_opaque_rings() or "NoNewPrivs:\t1" in Path("/proc/self/status").read_text(),
@@ -185,6 +186,25 @@ def test_each_node_leaves_the_filter_when_it_is_harmed(tmp_path, harmed, restart
 
 
 @starts_without_filter
+def test_a_request_waits_for_the_restart_of_a_harmed_node(tmp_path):
+    system = raft_variant(
+        tmp_path,
+        ("#include <poll.h>", TIMER),
+        ("Entry e = {.term = term, .value = value", f"{WRITES_UNDER_TIMER} Entry e = {{.term = term, .value = value"),
+        ("    load();", 'if (mkdir("has-started", 0755)) sleep(5), mkdir("has-restarted", 0755); load();'),
+    )
+    with up(system, tmp_path, "--nodes", "1") as control:
+        first = control.get("/nodes").json()[0]["pid"]
+        control.post("/kv/put", json={"key": "x", "value": "1", "retries": False})
+        deadline = time.monotonic() + 60
+        while (node := control.get("/nodes").json()[0])["pid"] == first:
+            assert time.monotonic() < deadline, node
+        pid = control.get("/nodes").json()[0]["pid"]  # The exit may have come during the last request.
+        assert Path(f"/proc/{pid}/cwd/has-restarted").exists()
+        post(control, "/nodes/kill", nodes=[1])
+
+
+@starts_without_filter
 def test_a_start_succeeds_although_the_filter_harms_its_first_attempt(tmp_path):
     system = raft_with_timer(tmp_path, f'if (mkdir("has-started", 0755)) {WRITES_UNDER_TIMER}', before="    load();")
     with up(system, tmp_path, "--nodes", "1") as control:
@@ -250,10 +270,11 @@ def test_a_crash_of_the_first_leader_is_not_hidden_by_a_new_cluster(tmp_path):
     ("crash", "options"),
     [
         ('write_under_timer(); perror("retrying"); errno = EDOM; must(0, "invariant");', []),
-        ('set_timer(1000); pause(); set_timer(0); must(0, "pause");', []),
+        (FAILS_IN_PAUSE, []),
+        (f'write_under_timer(); close(creat("later", 0644)); {FAILS_IN_PAUSE}', []),
         (WRITES_UNDER_TIMER, ["--track-writes"]),
     ],
-    ids=["another error", "an EINTR without the filter's help", "forced tracking"],
+    ids=["another error", "an EINTR without the filter's help", "one after a survived interruption", "forced tracking"],
 )
 def test_no_other_crash_is_hidden_by_a_restart(tmp_path, crash, options):
     system = raft_with_timer(tmp_path, f'if (!mkdir("crashes-only-once", 0755)) {{ {crash} }}')

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from aiokafka import AIOKafkaProducer
 from tests import warm
 from tests.scenario.control.stores import LAGGING_STORE, REFUSING_STORE, post, python_store, raft_variant, up
 
@@ -146,6 +147,18 @@ def test_the_records_of_a_failed_test_are_no_finding_merely_because_they_were_no
         post(control, "/topics/produce", topic="t", value="a")
         verdict = post(control, "/verify", failure="it failed", blames_system=False)
         assert (verdict["validity"], verdict["findings"]) == ("UNKNOWN", "")
+
+
+def test_a_topic_of_the_tests_own_producer_is_not_checked(tmp_path):
+    async def produce(address):
+        async with AIOKafkaProducer(bootstrap_servers=address) as producer:
+            await producer.send_and_wait("t", b"own")
+
+    with up("builtin", tmp_path, "--nodes", "1") as control:
+        post(control, "/topics", topic="t")
+        asyncio.run(produce(control.get("/nodes").json()[0]["kafka"]))
+        assert post(control, "/topics/fetch", topic="t")["records"] == [{"offset": 0, "value": "own"}]
+        assert post(control, "/verify")["validity"] == "VALID"
 
 
 def create_topic_with_own_client(control, topic, partitions):

@@ -196,6 +196,7 @@ class ControlApi:
         self._user_faults = user_faults
         self._cluster = cluster
         self._token = token
+        self.before_request: Callable[[], Awaitable[None]] | None = None
         self.faults = ActiveFaults(cluster, rejects_bypasses=bool(test))
         self.traffics = Traffics(cluster, runs, about or {})
         self.keys = Keys(cluster)
@@ -279,6 +280,8 @@ class ControlApi:
                 return refuses
             self.is_verified &= request.method == "GET"
             try:
+                if self.before_request:
+                    await self.before_request()
                 with plugins.restricted(self._user_faults, "start `seatrial up` with --allow-fault FILE.py:NAME"):
                     return await endpoint(request)
             except NotFound as error:

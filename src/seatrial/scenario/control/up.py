@@ -299,7 +299,9 @@ def _end_tracking_on_harm(
         control.faults.note_harm_by_tracking(exited)
         about["replay"] = replay
 
-    cast(ProcessCluster, cluster._inner).on_harm_by_tracking = note
+    inner = cast(ProcessCluster, cluster._inner)
+    inner.on_harm_by_tracking = note
+    control.before_request = inner.await_harmed_nodes  # A test does not expect such a node to be down.
 
 
 def _why_untracked(options: UpOptions) -> str:

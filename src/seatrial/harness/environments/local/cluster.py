@@ -81,6 +81,7 @@ class ProcessCluster(Nodes, Cluster):
         # (node, incarnation) -> the time until which an exit is excused, and the fault that excuses it.
         self._grace: dict[tuple[int, int], tuple[float, str]] = {}
         self._restarts: dict[int, asyncio.Task[None]] = {}
+        self._harmed: set[int] = set()  # the nodes that were passed to `on_harm_by_tracking`
         self._closing = False
         self._command_s: dict[int, float] = {}  # the time that the last status command of each node took
         self._runs_status_command = isinstance(self.driver, TomlDriver) and self.driver.runs_command_for_status
@@ -341,11 +342,19 @@ class ProcessCluster(Nodes, Cluster):
         elif self.on_harm_by_tracking and self.was_harmed_by_tracking(exited):
             exited.fault = "power-failure"  # The tracking is a part of that fault.
             self._local.end_tracking()
+            self._harmed.add(node)
             self.on_harm_by_tracking(exited)
         else:
             return
         self.excuse_exit(exited)
         self._restarts[node] = asyncio.ensure_future(self._restart_after_exit(node))
+
+    async def await_harmed_nodes(self) -> None:
+        """Wait for the restart of each node that the tracking has made exit. The start timeout limits the wait."""
+        while self._harmed:
+            node = min(self._harmed)
+            await asyncio.shield(self._restarts[node])
+            self._harmed.discard(node)
 
     async def _restart_after_exit(self, node: int) -> None:
         try:

@@ -51,7 +51,7 @@ def reports_error_of_filter(exited: NodeExited, interruption: Interruption) -> b
     if exited.exit_status < 0 and exited.exit_status != -signal.SIGABRT:
         return False
     error = cause_of_exit(exited.log_tail)
-    was_interrupted = time.monotonic() - interruption.at < NAMED_EXIT_S
+    was_interrupted = not interruption.continued and time.monotonic() - interruption.at < NAMED_EXIT_S
     return bool(NO_NEW_PRIVILEGES_TEXT.search(error) or (was_interrupted and EINTR_TEXT.search(error)))
 
 

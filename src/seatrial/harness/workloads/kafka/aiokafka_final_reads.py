@@ -177,17 +177,19 @@ async def create_topic(
     timeout: float,
     configs: Mapping[str, str] | None = None,
     any_size: bool = False,
+    may_be_larger: bool = False,
 ) -> int:
     """Create `topic`, wait until each of its partitions has a leader, and return their number. Raises SetupFailed.
 
     If the brokers give no usable answer to CreateTopics, a topic that they create automatically is accepted. With
-    `any_size`, that topic may have any number of partitions.
+    `any_size`, that topic may have any number of partitions. With `may_be_larger`, the further partitions of any
+    topic are ignored.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
     settings = shared_settings(bootstrap(endpoints), "seatrial-admin")
     creation = _Creation(
-        NewTopic(topic, partitions, replication, topic_configs=configs), any_size, deadline - timeout / 3
+        NewTopic(topic, partitions, replication, topic_configs=configs), any_size, may_be_larger, deadline - timeout / 3
     )
     last = "no attempt was made"
     while loop.time() < deadline:
@@ -223,6 +225,7 @@ class _Creation:
 
     wanted: NewTopic
     any_size: bool
+    may_be_larger: bool
     patient_until: float
     unusable: str = ""
 
@@ -232,6 +235,8 @@ class _Creation:
             await self._request(admin)
         answer = await admin.describe_topics([self.wanted.name])  # This lets a broker create the topic automatically.
         found = answer[0]["partitions"]
+        if self.may_be_larger:
+            found = [p for p in found if p["partition"] < self.wanted.num_partitions]
         led = sorted(p["partition"] for p in found if p["leader"] >= 0 and not p["error_code"])
         count = len(found) if self.unusable and self.any_size and found else self.wanted.num_partitions
         if led != list(range(count)):
