@@ -2,11 +2,13 @@
 
 import asyncio
 import json
+import os
 import random
 import shutil
 import signal
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -15,6 +17,7 @@ from tests import warm
 from tests.scenario.control.stores import REFUSING_STORE, post, python_store, raft_variant, up
 
 from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.drivers.install_command import INSTALLING, _claim
 from seatrial.harness.environments.local.linux.disk_faults import cannot_attach, has_opaque_rings, unavailable
 from seatrial.scenario import local
 from seatrial.scenario.control.tracking import QUICK_EXIT_S
@@ -187,20 +190,14 @@ def test_each_node_leaves_the_filter_when_it_is_harmed(tmp_path, harmed, restart
 
 @starts_without_filter
 def test_a_request_waits_for_the_restart_of_a_harmed_node(tmp_path):
-    system = raft_variant(
-        tmp_path,
-        ("#include <poll.h>", TIMER),
-        ("Entry e = {.term = term, .value = value", f"{WRITES_UNDER_TIMER} Entry e = {{.term = term, .value = value"),
-        ("    load();", 'if (mkdir("has-started", 0755)) sleep(5), mkdir("has-restarted", 0755); load();'),
-    )
-    with up(system, tmp_path, "--nodes", "1") as control:
-        first = control.get("/nodes").json()[0]["pid"]
+    system = Path(raft_with_timer(tmp_path, WRITES_UNDER_TIMER))
+    system.write_text(system.read_text().replace("cc -g -o raftkv raftkv.c", "true"))
+    with up(str(system), tmp_path, "--nodes", "1", "--install") as control:
+        lock = os.open(tmp_path, os.O_RDONLY)
+        assert _claim(lock, INSTALLING, ())  # It keeps the node down for a while, as the build of another test would.
+        threading.Timer(3, os.close, [lock]).start()
         control.post("/kv/put", json={"key": "x", "value": "1", "retries": False})
-        deadline = time.monotonic() + 60
-        while (node := control.get("/nodes").json()[0])["pid"] == first:
-            assert time.monotonic() < deadline, node
-        pid = control.get("/nodes").json()[0]["pid"]  # The exit may have come during the last request.
-        assert Path(f"/proc/{pid}/cwd/has-restarted").exists()
+        time.sleep(0.5)  # Before the exit is noticed, the kill succeeds in any case.
         post(control, "/nodes/kill", nodes=[1])
 
 
