@@ -196,7 +196,7 @@ def test_a_request_waits_for_the_restart_of_a_harmed_node(tmp_path):
         lock = os.open(tmp_path, os.O_RDONLY)
         assert _claim(lock, INSTALLING, ())  # It keeps the node down for a while, as the build of another test would.
         threading.Timer(3, os.close, [lock]).start()
-        control.post("/kv/put", json={"key": "x", "value": "1", "retries": False})
+        control.post("/kv/put", json={"key": "x", "value": "1", "retries": False, "via": 1, "timeout_s": 1})
         time.sleep(0.5)  # Before the exit is noticed, the kill succeeds in any case.
         post(control, "/nodes/kill", nodes=[1])
 
