@@ -426,22 +426,25 @@ class Log:
         except TimeoutError as error:
             raise Incomplete(f"node {leader} did not report its high watermark in time") from error
 
-    async def _find_current_leader(self, partition: int, last_offset: int, timeout: float) -> None:
-        """Refresh the metadata until the leader has committed `last_offset`, or all nodes name it. Raises Unavailable.
+    async def _await_leaders_in_step(self, partition: int, timeout: float) -> None:
+        """Wait until all nodes that anyone names as the leader have the same high watermark. Raises Unavailable.
 
-        Just after a heal, a deposed leader may still answer, with its old high watermark.
+        Just after a heal, a deposed leader may still answer, with more or fewer records than its successor.
         """
+        place = TopicPartition(self.topic, partition)
 
         async def attempt(turn: int, seconds: float) -> None:
-            deadline = asyncio.get_running_loop().time() + seconds
-            client = await self._brokers.client(renew=turn > 0)
+            client = await self._brokers.client(renew=True)
             try:
-                leader, end = await self._leader_and_end(client, partition, deadline)
-                for node in self._cluster.running() if end <= last_offset else ():
-                    if await self.leader(partition, via=node, timeout=ATTEMPT_S) != leader:
-                        raise Incomplete(f"node {node} does not name node {leader} as the leader")
+                async with asyncio.timeout(seconds):
+                    leaders = {await self.leader(partition, via=node) for node in self._cluster.running()} - {-1}
+                    leaders.add(await self._brokers.leader(client, partition))
+                    ends = {leader: await high_watermark(client, leader, place) for leader in sorted(leaders)}
             except (Incomplete, Unavailable, *CLIENT_ERRORS) as error:
                 raise NotDone(format_error(error), definite=True) from error
+            if len(set(ends.values())) > 1:
+                seen = ", ".join(f"{end} on node {leader}" for leader, end in ends.items())
+                raise NotDone(f"several nodes are named as the leader, and their logs end at {seen}", definite=True)
 
         await until_done(f"leader of {self.topic}/{partition}", attempt, timeout=timeout, attempt_s=READ_ATTEMPT_S)
 

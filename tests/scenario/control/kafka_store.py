@@ -15,6 +15,8 @@ from pathlib import Path
 from aiokafka.protocol import admin, fetch, metadata, offset, produce
 
 NOT_ENOUGH_REPLICAS, REQUEST_TIMED_OUT = 19, 7
+STALE_ANSWERS = 3
+SUCCESSOR = Path(__file__).with_name("successor")
 SHARED_LOGS = Path(__file__).with_name("logs")  # from which a new leader starts
 
 
@@ -22,6 +24,7 @@ class Broker:
     def __init__(self, node, addresses):
         self.node, self.addresses = node, [address.split(":") for address in addresses]
         self.leader, self.logs, self.has_fetched = 1, defaultdict(list), False
+        self.stale_answers = 0
         self.handlers = {
             admin.ApiVersionRequest_v0: self.versions,
             metadata.MetadataRequest_v1: self.metadata,
@@ -41,8 +44,11 @@ class Broker:
 
     def produce(self, transaction, acks, timeout_ms, topics):
         [(topic, [(partition, batch)])] = topics
-        if self.leader != self.node:  # It takes over, and the old leader never learns of that.
-            self.leader, self.logs = self.node, pickle.loads(SHARED_LOGS.read_bytes())
+        if self.leader != self.node:  # It takes over. The old leader learns of that only after some requests.
+            self.leader = self.node
+            SUCCESSOR.write_text(str(self.node))
+            if b"unreplicated" not in SHARED_LOGS.read_bytes():
+                self.logs = pickle.loads(SHARED_LOGS.read_bytes())
         log = self.logs[topic, partition]
         for _ in range(2 if b"doubled" in batch else 0 if b"dropped" in batch else 1):
             log.append(struct.pack(">q", len(log)) + batch[8:])
@@ -52,6 +58,9 @@ class Broker:
 
     def high_watermark(self, replica, isolation, topics):
         [(topic, [(partition, _)])] = topics
+        self.stale_answers += SUCCESSOR.exists()
+        if self.stale_answers == STALE_ANSWERS:
+            self.leader = int(SUCCESSOR.read_text())
         return 0, [(topic, [(partition, 0, -1, len(self.logs[topic, partition]))])]
 
     def fetch(self, replica, wait_ms, bytes_min, bytes_max, isolation, topics):

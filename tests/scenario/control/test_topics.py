@@ -40,6 +40,7 @@ def produce(control, value, **how):
         (["refused"], "G1a"),
         (["doubled"], "duplicate"),
         (["skipped", "b"], "poll-skip"),
+        (["doubled and skipped", "b"], "poll-skip"),
         (["a", "dropped"], "lost-write"),
     ],
 )
@@ -53,11 +54,15 @@ def test_a_mistake_is_found_even_if_no_record_was_acknowledged(tmp_path, values,
         assert (anomaly or "") in verdict["summary"]
 
 
-def test_the_final_read_does_not_trust_a_deposed_leader(tmp_path):
+@pytest.mark.parametrize(
+    ("first", "second", "validity"), [("a", "b", "VALID"), ("unreplicated", "refused and dropped", "INVALID")]
+)
+def test_the_final_read_does_not_trust_a_deposed_leader(tmp_path, first, second, validity):
     with with_topic(tmp_path, nodes=2) as control:
-        assert [produce(control, "a").json(), produce(control, "b", via=2).json()] == [{"offset": 0}, {"offset": 1}]
+        assert produce(control, first).is_success
+        produce(control, second, via=2)
         verdict = post(control, "/verify")
-        assert verdict["validity"] == "VALID", verdict["summary"]
+        assert verdict["validity"] == validity, verdict["summary"]
 
 
 def test_a_topic_may_have_more_partitions_than_the_test_needs_but_not_fewer(tmp_path):

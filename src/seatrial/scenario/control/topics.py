@@ -5,18 +5,24 @@ Invariant: each value is produced to a topic at most once, because the checker i
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
-from contextlib import suppress
+from collections.abc import Collection, Iterator
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.checkers.kafka.partition_log import PartitionLog
-from seatrial.harness.scripted.errors import Unavailable
 from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.checking import judge
 from seatrial.scenario.log import Log
+
+
+class _Gap(NamedTuple):
+    """The offsets between the one at which a fetch began and that of its first record."""
+
+    topic: str
+    partition: int
+    offsets: range
 
 
 class Topics:
@@ -27,7 +33,7 @@ class Topics:
         self._logs: dict[str, Log] = {}
         self._values: set[tuple[str, str]] = set()  # each topic with a value that was produced to it
         self._offsets: defaultdict[tuple[str, int], set[int]] = defaultdict(set)  # acknowledged or fetched
-        self._skips: list[Anomaly] = []
+        self._gaps: list[_Gap] = []
 
     @property
     def are_used(self) -> bool:
@@ -52,16 +58,10 @@ class Topics:
     async def fetch(self, topic: str, partition: int, offset: int, **how: Any) -> list[dict[str, int | str]]:
         """Return the committed records from an offset on. `how` has the arguments of `Log.read`."""
         records = await self._log(topic, partition).read(partition, from_offset=offset, **how)
-        if records:
-            self._check_start(topic, partition, offset, first=records[0][0])
+        if records and records[0][0] > offset:
+            self._gaps.append(_Gap(topic, partition, range(offset, records[0][0])))
         self._offsets[topic, partition].update(position for position, _ in records)
         return [{"offset": position, "value": str(value)} for position, value in records]
-
-    def _check_start(self, topic: str, partition: int, start: int, *, first: int) -> None:
-        """Note if a fetch has omitted its first records. The checker cannot, because a history has no start offsets."""
-        if first > start and (known := [one for one in self._offsets[topic, partition] if start <= one < first]):
-            message = f"a fetch of {topic}/{partition} from offset {start} skipped the record at offset {min(known)}"
-            self._skips.append(Anomaly(name="poll-skip", message=message))
 
     async def leader(self, topic: str, partition: int, **how: Any) -> int | None:
         """Return a partition's leader according to the metadata. `how` has the arguments of `Log.leader`."""
@@ -78,14 +78,11 @@ class Topics:
 
     async def read_back(self, timeout_s: float) -> None:
         """Read each partition from its leader once more, which exposes a lost record."""
-        now = asyncio.get_running_loop().time
-        deadline = now() + timeout_s
         for log in self._logs.values():
             for partition in range(log.partitions):
-                if offsets := self._offsets[log.topic, partition]:
-                    with suppress(Unavailable):  # The read then fails too, or shows what this leader lacks.
-                        await log._find_current_leader(partition, max(offsets), deadline - now())
-                await log._read("final-read", partition, 0, None, timeout_s, from_leader=True)
+                await log._await_leaders_in_step(partition, timeout_s)
+                records = await log._read("final-read", partition, 0, None, timeout_s, from_leader=True)
+                self._offsets[log.topic, partition].update(position for position, _ in records)
 
     def verdicts(self) -> list[Verdict]:
         """Check the topics as the workload `log` does, except those to which only the test's own client has written."""
@@ -94,9 +91,16 @@ class Topics:
         history = cluster.records.history.select(lambda op: op.key in keys and op.f in ("append", "poll", "final-read"))
         evidence = replace(cluster.records.evidence(cluster.nodes, ()), history=history)
         verdicts = judge(evidence, [PartitionLog.name], driver=cluster.driver, hosts=()) if keys else []
-        if self._skips:
-            verdicts.append(Verdict(checker=PartitionLog.name, validity=Validity.INVALID, anomalies=(self._skips[0],)))
+        if skip := next(self._skips(topics), None):
+            verdicts.append(Verdict(checker=PartitionLog.name, validity=Validity.INVALID, anomalies=(skip,)))
         return [verdict for verdict in verdicts if not _has_nothing_to_check(verdict)]
+
+    def _skips(self, topics: Collection[str]) -> Iterator[Anomaly]:
+        """Report the fetches that omitted their first records. The checker cannot, since a history has no start."""
+        for topic, partition, gap in self._gaps:
+            if topic in topics and (known := [one for one in self._offsets[topic, partition] if one in gap]):
+                message = f"a fetch of {topic}/{partition} from offset {gap.start} skipped offset {min(known)}"
+                yield Anomaly(name="poll-skip", message=message)
 
 
 def _has_nothing_to_check(verdict: Verdict) -> bool:
