@@ -190,13 +190,14 @@ def test_each_node_leaves_the_filter_when_it_is_harmed(tmp_path, harmed, restart
 
 @starts_without_filter
 def test_a_request_waits_for_the_restart_of_a_harmed_node(tmp_path):
-    system = Path(raft_with_timer(tmp_path, WRITES_UNDER_TIMER))
+    system = Path(raft_with_timer(tmp_path, f"if (value == 2) {WRITES_UNDER_TIMER}"))
     system.write_text(system.read_text().replace("cc -g -o raftkv raftkv.c", "true"))
     with up(str(system), tmp_path, "--nodes", "1", "--install") as control:
+        post(control, "/kv/put", key="x", value="1")
         lock = os.open(tmp_path, os.O_RDONLY)
         assert _claim(lock, INSTALLING, ())  # It keeps the node down for a while, as the build of another test would.
         threading.Timer(3, os.close, [lock]).start()
-        control.post("/kv/put", json={"key": "x", "value": "1", "retries": False, "via": 1, "timeout_s": 1})
+        control.post("/kv/put", json={"key": "x", "value": "2", "retries": False})
         time.sleep(0.5)  # Before the exit is noticed, the kill succeeds in any case.
         post(control, "/nodes/kill", nodes=[1])
 
