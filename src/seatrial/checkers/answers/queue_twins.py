@@ -8,9 +8,9 @@ If a change without a key seems past, the original gets a mirror, whose changes 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import compress, groupby, zip_longest
+from itertools import compress, groupby, islice, zip_longest
 from typing import Final, TypeAlias
 
 from seatrial.checkers.answers.actions import (
@@ -38,6 +38,7 @@ LAST_PAUSE_S: Final = 10.0
 WAITS_MAX: Final = 4  # A twin that keeps changing is given up after so many times the longest wait for a stage.
 MIRRORS_MAX: Final = 3  # of each original. The effect of a purge that runs on a timer depends on its phase.
 BURST_NS: Final = 50_000_000  # A mirror gets the changes of each such interval without a pause.
+BURST_CHANGES_MAX: Final = 16
 _Answers: TypeAlias = list[tuple[Question, str, list[str]]]  # the values at each path
 
 
@@ -231,7 +232,9 @@ class QueueTwins:
             mirrors = {original: self._planner.requests.new_key() for original in originals}
             entries = (Twinned(key, original, is_for_queue=True, is_mirror=True) for original, key in mirrors.items())
             yield Experiment([Twin(entry.key, (), entry=entry) for entry in entries])
-            yield from self._send_at_intervals(self._timeline(mirrors, min(loss.change.time_ns for loss in losses)))
+            timeline = self._timeline(mirrors, min(loss.change.time_ns for loss in losses))
+            if not (yield from self._send_at_intervals(timeline)):
+                return
             needed_s = max(loss.ended_ns for loss in losses) / 1e9 - keyless_began_s
             patience_s = max(needed_s, self._stage_s) + attempt  # Equal intervals could meet a timer in the same phase.
             yield from self._await_explanation(list(mirrors.values()), self._past_losses, patience_s)
@@ -251,15 +254,23 @@ class QueueTwins:
         timeline += [(one.time_ns, self._planned_keyless(one)) for one in keyless if one.time_ns > start_ns]
         return sorted(timeline, key=lambda one: one[0])
 
-    def _send_at_intervals(self, timeline: Sequence[tuple[int, PlannedChange]]) -> Iterator[Action]:
-        """Send changes in bursts. Those of different objects overlap, but none overlaps one without a key."""
+    def _send_at_intervals(self, timeline: Sequence[tuple[int, PlannedChange]]) -> Generator[Action, None, bool]:
+        """Send changes in bursts, and return whether all were sent. It gives up if the system falls far behind.
+
+        The changes of different objects overlap, but none overlaps one without a key.
+        """
         declared, shift_ns = self._pairs.settings.declared, self._planner.now_ns() - timeline[0][0]
         for _, group in groupby(timeline, lambda one: (one[0] // BURST_NS, declared[one[1].step.operation].has_key)):
-            times_ns, changes = zip(*group, strict=True)
-            if (remaining_ns := times_ns[0] + shift_ns - self._planner.now_ns()) > 0:
-                yield Pause(remaining_ns / 1e9)
-            keys = dict.fromkeys(one.key for one in changes)
-            yield Send([[one for one in changes if one.key == key] for key in keys])
+            while burst := list(islice(group, BURST_CHANGES_MAX)):
+                times_ns, changes = zip(*burst, strict=True)
+                remaining_s = (times_ns[0] + shift_ns - self._planner.now_ns()) / 1e9
+                if remaining_s < -self._patience_s:
+                    return False
+                if remaining_s > 0:
+                    yield Pause(remaining_s)
+                keys = dict.fromkeys(one.key for one in changes)
+                yield Send([[one for one in changes if one.key == key] for key in keys])
+        return True
 
     def _await_last_keyless(self, began_s: float) -> Iterator[Action]:
         """Give the last change without a key as much time as the first has had, so that it reaches no new object."""

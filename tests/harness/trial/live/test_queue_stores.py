@@ -3,6 +3,7 @@
 Set SEATRIAL_TEST_STORES=5000 to try more generated stores than usual.
 """
 
+import asyncio
 import os
 from dataclasses import replace
 
@@ -13,7 +14,7 @@ from tests.harness.trial.live.queue_store import QueueCase, QueueStore, verdict_
 from tests.harness.trial.live.test_declared_stores import case_of
 
 from seatrial.assumptions import Edition
-from seatrial.checkers.answers.log import Change, Faulted
+from seatrial.checkers.answers.log import Change, Faulted, Twinned
 from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.operations import QUEUED_CHANGES
 from seatrial.checkers.problems import OmissionKind
@@ -167,6 +168,24 @@ def test_a_past_purge_does_not_explain_what_a_restart_takes_from_older_objects(w
 def test_a_purge_that_is_marked_as_a_reset_is_timed_too(damage, work_s, verdict):
     result, _ = outcome_of(QueueCase(damage=damage, work="ages", work_s=work_s, row_age_s=1.2, resets=True, objects=4))
     assert verdict_of(result) == verdict
+
+
+def test_mirrors_are_given_up_if_their_changes_fall_far_behind():
+    def mirrors_in(record):
+        return [one.key for one in record.observed.claims.operations.log if isinstance(one, Twinned) and one.is_mirror]
+
+    case = QueueCase(damage="replays", work="ages", work_s=0.01, row_age_s=1.2, objects=4)
+    mirrors = mirrors_in(record_of(QueueStore(case)))
+
+    class Throttled(QueueStore):
+        async def change(self, name, client, key, arguments):
+            if key in mirrors:
+                await asyncio.sleep(7)  # This is just within the time limit of a request.
+            return await super().change(name, client, key, arguments)
+
+    record = record_of(Throttled(case))
+    assert 0 < len(mirrors_in(record)) < len(mirrors)
+    assert verdict_of(judge(record, Checks())) == "UNKNOWN"
 
 
 def test_a_replayed_purge_that_is_slower_on_twins_leaves_the_log_of_a_sound_store():
