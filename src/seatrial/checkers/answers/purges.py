@@ -137,7 +137,8 @@ class Purges:
 
     def is_mirrored(self, loss: KeylessLoss, mirror: Sequence[TwinReading]) -> bool:
         """Return whether a mirror has accepted all changes, and has kept no more than its original until it expired."""
-        living = [one for one in mirror if one.replies.answers and (loss.deletes or self._count(EXISTENCE, one))]
+        answered = [one for one in mirror if one.replies.answers]
+        living = answered if loss.deletes else [one for one in answered if self._count(EXISTENCE, one)]
         if not (living and self._objects.have_same_changes(loss.question.key, living[-1].replies.question.key)):
             return False
         return self._count(loss.path, living[-1]) <= loss.kept

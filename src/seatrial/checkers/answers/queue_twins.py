@@ -38,7 +38,7 @@ LAST_PAUSE_S: Final = 10.0
 WAITS_MAX: Final = 4  # A twin that keeps changing is given up after so many times the longest wait for a stage.
 MIRRORS_MAX: Final = 3  # of each original. The effect of a purge that runs on a timer depends on its phase.
 BURST_NS: Final = 50_000_000  # A mirror gets the changes of each such interval without a pause.
-BURST_CHANGES_MAX: Final = 16
+BURST_CHANGES_MAX: Final = 16  # After so many, it is checked whether the system has fallen behind.
 _Answers: TypeAlias = list[tuple[Question, str, list[str]]]  # the values at each path
 
 
