@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
-from seatrial.checkers.kafka.partition_log import PartitionLog
+from seatrial.checkers.kafka.partition_log import PartitionLog, PartitionReads
 from seatrial.history import History, Op, OpType
 
 KEY = "topic/0"
@@ -211,3 +211,41 @@ def test_where_a_log_starts_is_a_number() -> None:
     verdict = recorder.check()
     assert verdict.validity is Validity.UNKNOWN
     assert 'the response to log-start must be an offset, not "six"' in verdict.reason
+
+
+@pytest.mark.parametrize("may_be_compacted", [False, True])
+def test_the_reads_of_a_correct_log_agree(may_be_compacted: bool) -> None:
+    for seed in range(30):
+        reads = History(correct_log(seed).ops).select(lambda op: op.f != "append")
+        verdict = PartitionReads(may_be_compacted).check(Evidence(history=reads))
+        assert verdict.validity is Validity.VALID and verdict.examined, seed
+
+
+@pytest.mark.parametrize(
+    ("polled", "final", "anomalies", "if_compacted"),
+    [
+        ([[0, "a"]], [[0, "a"], [2, "a"]], [], []),
+        ([[0, "a"]], [[0, "b"]], ["inconsistent-offsets"], ["inconsistent-offsets"]),
+        ([[0, "a"], [1, "b"]], [[0, "a"]], ["vanished-record"], ["vanished-record"]),
+        ([[0, "a"], [1, ""]], [[0, "a"]], ["vanished-record"], []),
+        ([[0, "a"], [1, "b"]], [[1, "b"]], ["vanished-record"], []),
+        ([[0, "a"], [2, "c"]], [[0, "a"], [1, "b"], [2, "c"]], ["int-poll-skip"], []),
+        ([[1, "b"], [0, "a"]], [[0, "a"], [1, "b"]], ["int-nonmonotonic-poll"], []),
+    ],
+)
+def test_reads_are_compared_without_appends(
+    polled: Any, final: Any, anomalies: list[str], if_compacted: list[str]
+) -> None:
+    recorder = Recorder()
+    recorder.both(1, "poll", None, answer=polled)
+    recorder.both(2, "final-read", None, answer=final)
+    for may_be_compacted, expected in ((False, anomalies), (True, if_compacted)):
+        verdict = PartitionReads(may_be_compacted).check(Evidence(history=History(recorder.ops)))
+        assert [anomaly.name for anomaly in verdict.anomalies] == expected
+
+
+def test_a_record_that_is_first_read_after_a_final_read_has_not_vanished() -> None:
+    recorder = Recorder()
+    recorder.both(1, "final-read", None, answer=[])
+    recorder.both(2, "poll", None, answer=[[0, "a"]])
+    assert PartitionReads().check(Evidence(history=History(recorder.ops))).validity is Validity.VALID

@@ -78,6 +78,7 @@ class Log:
         self._replication = replication
         self._cluster = cluster
         self._created = False
+        self._has_read_keys = False  # Only a topic whose records have keys can be compacted.
         self._creating = asyncio.Lock()
         self._idle: list[_Appender] = []
         self._idle_readers: list[str] = []  # client IDs with no fetch in flight
@@ -414,6 +415,7 @@ class Log:
         except TimeoutError as error:
             expected = "" if end is None else f", although the high watermark is {end}"
             raise Incomplete(f"the read of node {server} had only reached offset {position}{expected}") from error
+        self._has_read_keys |= any(record.key is not None for record in found)
         return [(record.offset, _decoded(record)) for record in found if record.offset >= start], server
 
     async def _leader_and_end(self, client: AIOKafkaClient, partition: int, deadline: float) -> tuple[int, int]:

@@ -52,6 +52,10 @@ class Broker:
         log = self.logs[topic, partition]
         for _ in range(2 if b"doubled" in batch else 0 if b"dropped" in batch else 1):
             log.append(struct.pack(">q", len(log)) + batch[8:])
+        if b"leaked" in batch:
+            self.logs["u", 0].append(struct.pack(">q", len(self.logs["u", 0])) + batch[8:])
+        if b"truncates" in batch:
+            self.logs["u", 0].clear()
         SHARED_LOGS.write_bytes(pickle.dumps(self.logs))
         error = NOT_ENOUGH_REPLICAS if b"refused" in batch else REQUEST_TIMED_OUT if b"doubled" in batch else 0
         return [(topic, [(partition, error, len(log) - 1, -1)])], 0

@@ -1,5 +1,6 @@
 """The Kafka records of a test, on a broker that makes mistakes on request."""
 
+import asyncio
 import json
 import shutil
 import sys
@@ -7,6 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from aiokafka import AIOKafkaProducer
 from tests.scenario.control.stores import post, up
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
@@ -61,6 +63,66 @@ def test_the_final_read_does_not_trust_a_deposed_leader(tmp_path, first, second,
     with with_topic(tmp_path, nodes=2) as control:
         assert produce(control, first).is_success
         produce(control, second, via=2)
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == validity, verdict["summary"]
+
+
+def test_a_record_that_leaks_into_a_topic_of_the_test_is_found(tmp_path):
+    with with_topic(tmp_path) as control:
+        post(control, "/topics", topic="u")
+        produce(control, "a", topic="u")
+        produce(control, "leaked")
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == "INVALID" and "phantom" in verdict["summary"]
+        assert verdict["notices"] == []
+
+
+@pytest.mark.parametrize("is_fetched", [True, False])
+def test_a_record_that_may_be_a_leak_or_a_copy_does_not_pass_in_silence(tmp_path, is_fetched):
+    with with_topic(tmp_path) as control:
+        post(control, "/topics", topic="u")
+        assert post(control, "/verify")["notices"] == []  # An empty topic has nothing to check.
+        produce(control, "leaked")
+        if is_fetched:
+            post(control, "/topics/fetch", topic="u")
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == "VALID", verdict["summary"]
+        [notice] = verdict["notices"]
+        assert "the topic u was not checked for leaked" in notice and "values that were produced to t." in notice
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "anomaly"),
+    [
+        (["leaked"], ["leaked too"], None),
+        (["leaked"], ["truncates"], "vanished-record"),
+        (["leaked"], ["truncates", "leaked too"], "inconsistent-offsets"),
+        (["leaked and skipped", "leaked"], [], "poll-skip"),
+    ],
+)
+def test_the_reads_of_a_topic_that_is_only_fetched_must_agree(tmp_path, before, after, anomaly):
+    with with_topic(tmp_path) as control:
+        post(control, "/topics", topic="u")
+        for value in before:
+            produce(control, value)
+        post(control, "/topics/fetch", topic="u")
+        for value in after:
+            produce(control, value)
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == ("INVALID" if anomaly else "VALID"), verdict["summary"]
+        assert (anomaly or "") in verdict["summary"]
+
+
+@pytest.mark.parametrize(("key", "validity"), [(b"k", "VALID"), (None, "INVALID")])
+def test_compaction_explains_a_missing_record_only_if_records_have_keys(tmp_path, key, validity):
+    async def produce_with_own_client(address):
+        async with AIOKafkaProducer(bootstrap_servers=address) as producer:
+            for value in (b"skipped", b"b"):
+                await producer.send_and_wait("t", value, key=key, partition=0)
+
+    with with_topic(tmp_path) as control:
+        asyncio.run(produce_with_own_client(control.get("/nodes").json()[0]["kafka"]))
+        post(control, "/topics/fetch", topic="t")
         verdict = post(control, "/verify")
         assert verdict["validity"] == validity, verdict["summary"]
 

@@ -149,16 +149,20 @@ def test_the_records_of_a_failed_test_are_no_finding_merely_because_they_were_no
         assert (verdict["validity"], verdict["findings"]) == ("UNKNOWN", "")
 
 
-def test_a_topic_of_the_tests_own_producer_is_not_checked(tmp_path):
+def test_a_topic_of_the_tests_own_producer_passes_with_a_notice(tmp_path):
     async def produce(address):
         async with AIOKafkaProducer(bootstrap_servers=address) as producer:
-            await producer.send_and_wait("t", b"own")
+            for _ in range(2):
+                await producer.send_and_wait("t", b"own")
 
     with up("builtin", tmp_path, "--nodes", "1") as control:
         post(control, "/topics", topic="t")
         asyncio.run(produce(control.get("/nodes").json()[0]["kafka"]))
-        assert post(control, "/topics/fetch", topic="t")["records"] == [{"offset": 0, "value": "own"}]
-        assert post(control, "/verify")["validity"] == "VALID"
+        assert post(control, "/topics/fetch", topic="t")["records"] == [{"offset": n, "value": "own"} for n in (0, 1)]
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == "VALID", verdict["summary"]
+        [notice] = verdict["notices"]
+        assert "the topic t was not checked for leaked" in notice and "It has values" not in notice
 
 
 def create_topic_with_own_client(control, topic, partitions):

@@ -71,6 +71,28 @@ class PartitionLog:
         return replace(verdict, examined=stats["appends"] + stats["reads"])
 
 
+@dataclass(frozen=True, slots=True)
+class PartitionReads:
+    """A checker for partitions whose appends are not in the history. It compares their reads with each other.
+
+    Any value may appear, at any number of offsets. With `may_be_compacted`, a record may also be absent from a read.
+    The last record must still remain, unless it is empty and may thus be a tombstone.
+    """
+
+    may_be_compacted: bool = False
+    name = "partition-reads"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        by_key, malformed = partitions(evidence.history)
+        found = Findings(self.name, by_key=True)
+        found.undecided += malformed.values()
+        for records in by_key.values():
+            partition = _Partition(records, evidence.history, asked_only=False)
+            found.extend(partition.anomalies_of_reads(may_be_compacted=self.may_be_compacted))
+        reads = sum(len(records.reads) for records in by_key.values())
+        return replace(found.verdict({"partitions": len(by_key), "reads": reads}), examined=reads)
+
+
 def _batches(history: History) -> Iterator[History]:
     """Yield the history in batches of whole partitions, so that only one batch is in memory at a time.
 
@@ -136,6 +158,25 @@ class _Partition:
         yield from self._order_of_sends()
         yield from self._order_across_clients()
         yield from self._order_of_reads()
+
+    def anomalies_of_reads(self, *, may_be_compacted: bool) -> Iterator[Anomaly]:
+        """Apply the checks that do not depend on the appends."""
+        yield from self._inconsistent_offsets()
+        if may_be_compacted:
+            last = max(self.by_offset, default=None)
+            yield from self._vanished_offsets({last} if last is not None and "" not in self.by_offset[last] else set())
+        else:
+            yield from self._vanished_offsets(set(self.by_offset))
+            yield from self._order_of_reads()
+
+    def _vanished_offsets(self, kept: set[Offset]) -> Iterator[Anomaly]:
+        """Report the offsets among `kept` that a read returned and a later final read lacks."""
+        for final in (read for read in self.records.reads if read.complete):
+            for offset in sorted(kept - {offset for offset, _ in final.pairs}):
+                value, op = next(iter(self.by_offset[offset].items()))
+                if op < final.start:
+                    message = f"{whole(value)} was read at offset {offset} of {self.key}, but a final read lacks it"
+                    yield self._anomaly("vanished-record", message, op, final.end, node=final.node)
 
     def _is_deleted(self, append: Append) -> bool:
         return append.offset is not None and append.offset < self.records.log_start

@@ -121,7 +121,7 @@ class Verification:
                 "summary": self._summary(verdicts, own_client=own_client),
                 "findings": self._summary(of_cluster, own_client=own_client),
                 "warnings": all_warnings,
-                "notices": list(dict.fromkeys(self._faults.notices)),
+                "notices": list(dict.fromkeys([*self._faults.notices, *self._topics.notices()])),
                 "run_directory": None,
                 "report": None,
             }
@@ -195,7 +195,7 @@ class Verification:
             verdicts.insert(0, of_exits)
         self._of_keys = self._keys.verdicts()
         verdicts += self._of_keys
-        verdicts += [one for one in self._topics.verdicts() if one.validity is Validity.INVALID or not has_failed]
+        verdicts += self._topics.verdicts(has_failed=has_failed)
         if cluster.driver.tells_leader and any(sample.role for sample in cluster.records.statuses):
             verdicts += cluster._judged("raft-invariants")
         return _without_repeats(verdicts)
