@@ -17,6 +17,7 @@ from tests import warm
 from tests.scenario.control.stores import REFUSING_STORE, post, python_store, raft_variant, up
 
 from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.machine_faults import GUARDED
 from seatrial.harness.drivers.install_command import INSTALLING, _claim
 from seatrial.harness.environments.local.linux.disk_faults import cannot_attach, has_opaque_rings, unavailable
 from seatrial.scenario import local
@@ -52,23 +53,35 @@ public class Store {
 TIMER = """#include <poll.h>
 #include <signal.h>
 #include <sys/prctl.h>
+#include <sys/ptrace.h>
 #include <sys/stat.h>
 #include <sys/time.h>
+#include <sys/wait.h>
 static volatile int ticks;
 static void tick(int number) { ticks++; }
 static void set_timer(int us) {
     sigaction(SIGALRM, &(struct sigaction){.sa_handler = tick}, 0);
     setitimer(ITIMER_REAL, &(struct itimerval){{0, us}, {0, us}}, 0);
 }
+static void keep_guard_away(void) {
+    int traced[2], status;
+    pid_t node = getpid();
+    if (mkdir("has-traced-itself", 0755)) return;
+    if (pipe(traced) || fork()) return (void)(close(traced[1]), read(traced[0], &status, 1));
+    ptrace(PTRACE_SEIZE, node, 0, 0);
+    for (int file = 3; file < 1024; file++) close(file);
+    while (waitpid(node, &status, 0) > 0 && WIFSTOPPED(status)) ptrace(PTRACE_CONT, node, 0, WSTOPSIG(status));
+    _exit(0);
+}
 static int write_under_timer(void) {
     int file = open("scratch", O_WRONLY | O_CREAT, 0644), ok = 1;
-    for (set_timer(100); ok && ticks < 2000;) ok = pwrite(file, "x", 1, 0) == 1;
+    for (ticks = 0, set_timer(500); ok && ticks < 400;) ok = pwrite(file, "x", 1, 0) == 1;
     set_timer(0);
     close(file);
     return ok;
 }
 """
-WRITES_UNDER_TIMER = 'must(write_under_timer(), "write");'
+HARMED = '{ keep_guard_away(); must(write_under_timer(), "write"); }'
 FAILS_IN_PAUSE = 'set_timer(1000); pause(); set_timer(0); must(0, "pause");'
 starts_without_filter = pytest.mark.skipif(bool(cannot_attach()), reason="a filter cannot be attached")
 can_gain_privileges = pytest.mark.skipif(
@@ -160,15 +173,34 @@ def test_a_sound_store_passes_in_a_storm_of_signals(tmp_path, seed):
 
 
 @starts_without_filter
-def test_a_handler_that_only_a_leader_installs_prevents_tracking(tmp_path):
-    system = raft_with_late_leader(tmp_path, "set_timer(0);")
-    with up(system, tmp_path, "--nodes", "1") as control:
-        assert_untracked(control, "signal 14 without SA_RESTART")
+@pytest.mark.parametrize("syncs", [True, False])
+def test_a_node_that_starts_a_timer_during_the_test_is_not_harmed_and_stays_tracked(tmp_path, syncs):
+    write = "Entry e = {.term = term, .value = value"
+    changes = [("#include <poll.h>", TIMER), (write, f"if (!write_under_timer()) exit(1); {write}")]
+    with up(raft_variant(tmp_path, *changes, *[NO_SYNC] * (not syncs)), tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        post(control, "/nodes/power-failure", nodes=[1])
+        verdict = post(control, "/verify", own_client=False)
+        assert verdict["validity"] == ("VALID" if syncs else "INVALID"), verdict["summary"]
+        assert verdict["notices"] == [] and "exited" not in verdict["summary"]
 
 
 @starts_without_filter
-def test_a_node_that_exits_on_an_eintr_from_the_filter_starts_again_on_its_data(tmp_path):
-    with up(raft_with_timer(tmp_path, f"if (value == 2) {WRITES_UNDER_TIMER}"), tmp_path, "--nodes", "1") as control:
+@pytest.mark.parametrize("fault", ["pause", "stall-output", "clock-skew", "slow-disk"])
+def test_other_faults_work_on_a_node_with_a_guard(tmp_path, fault):
+    system = raft_with_timer(tmp_path, "if (!write_under_timer()) exit(1);")
+    with up(system, tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        injected = post(control, "/faults", fault=fault, target=[1])
+        assert control.delete(f"/faults/{injected['id']}").is_success
+        post(control, "/kv/put", key="x", value="2")
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == "VALID" and verdict["notices"] == [], verdict["summary"]
+
+
+@starts_without_filter
+def test_an_unguarded_node_that_exits_on_an_eintr_from_the_filter_starts_again_on_its_data(tmp_path):
+    with up(raft_with_timer(tmp_path, f"if (value == 2) {HARMED}"), tmp_path, "--nodes", "1") as control:
         post(control, "/kv/put", key="x", value="1")
         assert "--track-writes" in replay_line(control)
         post(control, "/kv/put", key="y", value="2")
@@ -181,7 +213,7 @@ def test_a_node_that_exits_on_an_eintr_from_the_filter_starts_again_on_its_data(
 def test_each_node_leaves_the_filter_when_it_is_harmed(tmp_path, harmed, restarts):
     store = "static void store(long index, Entry *e) {"
     system = raft_variant(
-        tmp_path, ("#include <poll.h>", TIMER), (store, f"{store} if (e->value && {harmed}) {WRITES_UNDER_TIMER}")
+        tmp_path, ("#include <poll.h>", TIMER), (store, f"{store} if (e->value && {harmed}) {HARMED}")
     )
     with up(system, tmp_path, "--nodes", "2") as control:
         post(control, "/kv/put", key="x", value="1")
@@ -190,7 +222,7 @@ def test_each_node_leaves_the_filter_when_it_is_harmed(tmp_path, harmed, restart
 
 @starts_without_filter
 def test_a_request_waits_for_the_restart_of_a_harmed_node(tmp_path):
-    system = Path(raft_with_timer(tmp_path, f"if (value == 2) {WRITES_UNDER_TIMER}"))
+    system = Path(raft_with_timer(tmp_path, f"if (value == 2) {HARMED}"))
     system.write_text(system.read_text().replace("cc -g -o raftkv raftkv.c", "true"))
     with up(str(system), tmp_path, "--nodes", "1", "--install") as control:
         post(control, "/kv/put", key="x", value="1")
@@ -204,7 +236,7 @@ def test_a_request_waits_for_the_restart_of_a_harmed_node(tmp_path):
 
 @starts_without_filter
 def test_a_start_succeeds_although_the_filter_harms_its_first_attempt(tmp_path):
-    system = raft_with_timer(tmp_path, f'if (mkdir("has-started", 0755)) {WRITES_UNDER_TIMER}', before="    load();")
+    system = raft_with_timer(tmp_path, f'if (mkdir("has-started", 0755)) {HARMED}', before="    load();")
     with up(system, tmp_path, "--nodes", "1") as control:
         post(control, "/nodes/restart", nodes=[1])
         assert_untracked(control, "write: Interrupted system call", restarts=1)
@@ -212,10 +244,10 @@ def test_a_start_succeeds_although_the_filter_harms_its_first_attempt(tmp_path):
 
 @starts_without_filter
 def test_a_start_succeeds_although_the_restart_ends_before_it_notices_the_exit(tmp_path):
-    system = raft_with_timer(tmp_path, f'if (mkdir("has-started", 0755)) {WRITES_UNDER_TIMER}', before="    load();")
+    system = raft_with_timer(tmp_path, f'if (mkdir("has-started", 0755)) {HARMED}', before="    load();")
 
     async def scenario():
-        async with local(system=str(system), nodes=1, needs={"power"}, well_known=False) as cluster:
+        async with local(system=str(system), nodes=1, needs={"power", GUARDED}, well_known=False) as cluster:
             inner, harmed = cluster._inner, []
             inner.on_harm_by_tracking = harmed.append
             until_ready = inner._until_ready
@@ -246,7 +278,7 @@ def test_a_node_that_needs_privileges_only_later_starts_again(tmp_path):
 
 @starts_without_filter
 def test_a_crash_after_the_end_of_the_tracking_fails_and_names_the_way_out(tmp_path):
-    system = raft_with_timer(tmp_path, f'{WRITES_UNDER_TIMER} if (value == 2) errno = EDOM, must(0, "invariant");')
+    system = raft_with_timer(tmp_path, f'{HARMED} if (value == 2) errno = EDOM, must(0, "invariant");')
     with up(system, tmp_path, "--nodes", "1") as control:
         post(control, "/kv/put", key="x", value="1")
         control.post("/kv/put", json={"key": "x", "value": "2", "retries": False})
@@ -267,12 +299,19 @@ def test_a_crash_of_the_first_leader_is_not_hidden_by_a_new_cluster(tmp_path):
 @pytest.mark.parametrize(
     ("crash", "options"),
     [
-        ('write_under_timer(); perror("retrying"); errno = EDOM; must(0, "invariant");', []),
+        ('keep_guard_away(); write_under_timer(); perror("retrying"); errno = EDOM; must(0, "invariant");', []),
         (FAILS_IN_PAUSE, []),
-        (f'write_under_timer(); close(creat("later", 0644)); {FAILS_IN_PAUSE}', []),
-        (WRITES_UNDER_TIMER, ["--track-writes"]),
+        (f"write_under_timer(); {FAILS_IN_PAUSE}", []),
+        (f'keep_guard_away(); write_under_timer(); close(creat("later", 0644)); {FAILS_IN_PAUSE}', []),
+        (HARMED, ["--track-writes"]),
     ],
-    ids=["another error", "an EINTR without the filter's help", "one after a survived interruption", "forced tracking"],
+    ids=[
+        "another error",
+        "an EINTR without the filter's help",
+        "one under a guard",
+        "one after a survived interruption",
+        "forced tracking",
+    ],
 )
 def test_no_other_crash_is_hidden_by_a_restart(tmp_path, crash, options):
     system = raft_with_timer(tmp_path, f'if (!mkdir("crashes-only-once", 0755)) {{ {crash} }}')

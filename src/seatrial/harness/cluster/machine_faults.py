@@ -32,6 +32,7 @@ WITHOUT_SITES: Final = "a `site` trigger requires --env exact"
 WITHOUT_PACKETS: Final = "packet faults require network namespaces: use --env netns, or --cluster-env=netns in pytest"
 WITHOUT_ENGINE: Final = "only the engine can hold threads: use --env exact, or --cluster-env=exact in pytest"
 NO_RINGS: Final = "no-rings"  # Not a capability: a cluster with this need starts its nodes without io_uring.
+GUARDED: Final = "guarded"  # Nor is this: no signal may fail a call of a node whose writes are tracked from its start.
 
 CallKind: TypeAlias = Literal["write", "sync", "fsync", "fdatasync", "ftruncate", "fallocate", "rename"]
 FileCall: TypeAlias = Literal["write", "sync", "create", "rename", "unlink", "truncate", "mkdir", "link", "any"]

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from seatrial.harness.cluster.machine_faults import NEEDS, NO_RINGS
+from seatrial.harness.cluster.machine_faults import GUARDED, NEEDS, NO_RINGS
 from seatrial.harness.cluster.node import NODES_MAX as NODES_MAX
 from seatrial.inputs.suggestions import unknown_name_message
 
@@ -59,7 +59,7 @@ class ClusterSpec:
         if self.environment not in ENVIRONMENTS:
             raise ValueError(unknown_name_message("environment for processes", self.environment, ENVIRONMENTS))
         for need in self.needs:
-            if need not in (*NEEDS, NO_RINGS):
+            if need not in (*NEEDS, NO_RINGS, GUARDED):
                 raise ValueError(unknown_name_message("need", need, NEEDS))
 
     @property

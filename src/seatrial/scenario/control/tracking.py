@@ -1,7 +1,8 @@
 """Starts a cluster with its writes tracked, so that a power failure can lose them, unless tracking could harm it.
 
 Tracking puts the nodes under a seccomp filter. That forbids setuid programs, and lets a signal whose handler lacks
-SA_RESTART interrupt a file call, which it cannot do on a local disk.
+SA_RESTART interrupt a file call, which it cannot do on a local disk. A guard prevents that (`signal_guard`), but it
+slows every signal down and keeps debuggers away. So nodes that have such a handler from their start run untracked.
 
 Invariant: a cluster is replaced only before anyone has used it, and its replacement has new data directories. Later
 harm ends the tracking instead (`ProcessCluster.on_harm_by_tracking`).
@@ -9,12 +10,10 @@ harm ends the tracking instead (`ProcessCluster.on_harm_by_tracking`).
 
 from __future__ import annotations
 
-import asyncio
 import re
 import shutil
-import signal
 import time
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias, cast
@@ -22,25 +21,18 @@ from typing import Final, NamedTuple, TypeAlias, cast
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.linux.disk_faults import asynchronous_io
-from seatrial.harness.environments.local.linux.signal_handlers import interrupting_signals
 from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.scripted.errors import CheckFailed
-from seatrial.lifetimes.cancellation import run_shielded
 from seatrial.scenario import ScenarioCluster
 
 Starter: TypeAlias = Callable[[bool], AbstractAsyncContextManager[ScenarioCluster]]  # True tracks the writes.
 
-SHELLS: Final = frozenset({"sh", "ash", "dash", "bash", "ksh", "mksh", "zsh", "busybox"})  # They retry after EINTR.
-# The signals that a runtime always catches without SA_RESTART, and that cannot fail a write, by its program's name.
-# Node.js gets its signal only from a debugger. The JVM sends its own only to a thread whose channel has been closed.
-RUNTIME_SIGNALS: Final[dict[str, set[int]]] = {"node": {signal.SIGUSR1}, "nodejs": {signal.SIGUSR1}, "java": {62}}
 # The errors that the filter can cause in a program that would otherwise start.
 FILTER_ERRORS: Final = re.compile(
     r"new.priv|set[ug]id|not permitted|permission denied|interrupted system call|\b(?:EPERM|EACCES|EINTR)\b",
     re.IGNORECASE,
 )
 QUICK_EXIT_S: Final = 2.0  # After so short a start, a second one is cheap enough to need no evidence.
-ELECTION_S: Final = 10.0  # After this time, the nodes are inspected without a leader.
 HOW_NOT_TO_TRACK: Final = (
     "The nodes ran under the seccomp filter that tracks their writes. If it has caused this, as by an EINTR, "
     "give the cluster the flag --no-track-writes."
@@ -68,7 +60,7 @@ async def tracked_if_harmless(start: Starter, failure_logs: Path | None) -> Asyn
             if failure_logs:
                 shutil.rmtree(failure_logs, ignore_errors=True)
         else:
-            harm = await _harm_when_ready(cluster) or await _harm_after_election(cluster)
+            harm = await _harm_when_ready(cluster)
         if harm:
             with suppress(CheckFailed):  # The filter may have crashed a node. Any other crash will happen again.
                 await stack.aclose()
@@ -93,40 +85,8 @@ def _may_be_due_to_filter(error: ClusterError, elapsed_s: float) -> bool:
 
 async def _harm_when_ready(cluster: ScenarioCluster) -> str:
     """Return how the filter could harm the nodes, which have just become ready, or an empty string."""
-    return await _harm_by_signals(cluster) or (FAILED_TO_START if cluster._inner.crashes() else "")
-
-
-async def _harm_after_election(cluster: ScenarioCluster) -> str:
-    """Wait for a leader, which may start timers of its own, and return how the filter could harm the nodes then."""
-    if not cluster.driver.tells_leader:
-        return ""
     inner = cast(ProcessCluster, cluster._inner)
-    with suppress(ClusterError):  # The caller waits again, and reports the failure.
-        await inner.unless_exited(cluster.wait_for_leader(ELECTION_S))
-    harm = await _harm_by_signals(cluster)
-    if crashes := inner.crashes():  # A new cluster would hide a crash that has another cause.
-        return FAILED_TO_START if all(map(inner.was_harmed_by_tracking, crashes)) else ""
-    return harm
-
-
-async def _harm_by_signals(cluster: ScenarioCluster) -> str:
-    if signals := await run_shielded(asyncio.to_thread(_harmful_signals, _processes_of(cluster))):
-        return f"a node catches signal {min(signals)} without SA_RESTART, so tracking could make its writes fail"
-    return ""
-
-
-def _harmful_signals(processes: Iterable[int]) -> set[int]:
-    """Return the signals that could make a write of these processes fail under the filter."""
-    found: set[int] = set()
-    for pid in processes:
-        program = _program_name(pid)
-        if program not in SHELLS:
-            found |= interrupting_signals([pid]).difference(RUNTIME_SIGNALS.get(program, ()))
-    return found
-
-
-def _program_name(pid: int) -> str:
-    try:
-        return Path(f"/proc/{pid}/exe").readlink().name
-    except OSError:  # It has exited, or hides its program.
-        return ""
+    for node in cluster.running():
+        if signals := await inner.disk_calls().harmful_signals(node):
+            return f"a node catches signal {min(signals)} without SA_RESTART, so tracking could make its writes fail"
+    return FAILED_TO_START if inner.crashes() else ""

@@ -28,7 +28,7 @@ from seatrial.applications.process import FAULTS, default_name
 from seatrial.checkers.base import Verdict, merge
 from seatrial.exit_status import EXIT_STATUS, print_error
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
-from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.cluster.machine_faults import GUARDED, NEEDS
 from seatrial.harness.cluster.node import KafkaLogin
 from seatrial.harness.cluster.spec import ENVIRONMENTS
 from seatrial.harness.drivers import registry as drivers
@@ -269,7 +269,7 @@ async def _started(
             options=_options(options),
             directory=options.directory,
             keep_logs_in=keep_logs_in,
-            needs=needs | ({"power"} if tracks_writes else set()),
+            needs=needs | ({"power", GUARDED} if tracks_writes else set()),
             well_known=not options.test,  # A late client of one test must not reach the cluster of the next.
             seed=seed,
         ) as cluster:

@@ -41,6 +41,7 @@ class Interruption:
 
     at: float = -math.inf  # The monotonic time.
     continued: bool = False  # Whether the node has used its files since.
+    was_exposed: bool = False  # Whether a guarded node had a process with a harmful handler but no guard.
 
 
 def reports_error_of_filter(exited: NodeExited, interruption: Interruption) -> bool:
@@ -51,7 +52,8 @@ def reports_error_of_filter(exited: NodeExited, interruption: Interruption) -> b
     if exited.exit_status < 0 and exited.exit_status != -signal.SIGABRT:
         return False
     error = cause_of_exit(exited.log_tail)
-    was_interrupted = not interruption.continued and time.monotonic() - interruption.at < NAMED_EXIT_S
+    is_recent = not interruption.continued and time.monotonic() - interruption.at < NAMED_EXIT_S
+    was_interrupted = interruption.was_exposed and is_recent
     return bool(NO_NEW_PRIVILEGES_TEXT.search(error) or (was_interrupted and EINTR_TEXT.search(error)))
 
 

@@ -11,7 +11,7 @@ import sys
 import time
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -20,6 +20,7 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, NodeExited
 from seatrial.harness.cluster.file_corruption import Damage, damaged
 from seatrial.harness.cluster.machine_faults import (
+    GUARDED,
     NEEDS,
     NO_RINGS,
     WRITTEN_BACK_S,
@@ -118,6 +119,7 @@ class LocalMachines(Machines):
         self._kill = kill
         self._needs = WATCHED & set(needs) if WATCHED & set(needs) and machine_lacks("disks") is None else set()
         self._rejects_rings = NO_RINGS in needs or ("power" in self._needs and disk_faults.has_opaque_rings())
+        self._is_guarded = GUARDED in needs and disk_faults.cannot_attach() is None
         self._open_disks = partial(DiskCalls, processes, logs)
         self._disks: DiskCalls | None = None
         self._tracked: dict[int, int] = {}  # the process of each node whose writes are tracked for a power failure
@@ -169,8 +171,8 @@ class LocalMachines(Machines):
             argv = disk_faults.without_rings(argv)
         if not filtered:
             return argv, ()
-        disks = self.disk_calls()
-        return disks.wrap(node, self._data(node), argv, lasting="power" in self._needs), disks.inherited
+        disks, lasting = self.disk_calls(), "power" in self._needs
+        return disks.wrap(node, self._data(node), argv, lasting=lasting, guarded=self._is_guarded), disks.inherited
 
     def disk_calls(self) -> DiskCalls:
         """Return the connection to the seccomp supervisor, which starts at its first use."""
@@ -338,7 +340,11 @@ class LocalMachines(Machines):
 
     def stalled_output(self, node: int, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
         self.check("output")
-        return self._stopping(node, output_stall.stalled(self._pid(node), counted, self._directory))
+
+        def unguarded() -> AbstractAsyncContextManager[None]:
+            return self.disk_calls().unguarded(node, family(self._pid(node))) if self._is_guarded else nullcontext()
+
+        return self._stopping(node, output_stall.stalled(self._pid(node), counted, self._directory, unguarded))
 
     @asynccontextmanager
     async def _stopping(self, node: int, fault: AbstractAsyncContextManager[None]) -> AsyncIterator[None]:

@@ -16,7 +16,7 @@ from seatrial.harness.environments.local.subreaper import descendants, list_proc
 from seatrial.lifetimes.cancellation import run_shielded
 
 AGAIN_S = 0.05
-STATES = {"R": "running", "S": "sleeping", "D": "disk-sleep", "T": "stopped", "t": "tracing-stop"}
+STATES = {"R": "running", "S": "sleeping", "D": "disk-sleep", "T": "stopped", "t": "stopped"}  # "t" if traced
 PF_EXITING, PF_FORKNOEXEC = 0x4, 0x40
 COMM_BYTES = 15
 

@@ -167,7 +167,7 @@ class ClockPatch:
         return [content for thread in threads if (content := read_proc(f"{self.pid}/task/{thread}/{file}"))]
 
     def _is_stopped(self) -> bool:
-        return all(line.rpartition(b")")[2].split()[0] == b"T" for line in self._threads("stat"))
+        return all(line.rpartition(b")")[2].split()[0] in (b"T", b"t") for line in self._threads("stat"))
 
     def _is_inside_a_jump(self) -> bool:
         places = [int(line.split()[-1], 16) - self._start for line in self._threads("syscall") if line != b"running\n"]

@@ -247,13 +247,15 @@ class DiskCalls:
             with memory:
                 socket.send_fds(self._memory, [b"+"], [memory.fileno()])
 
-    def wrap(self, node: int, directory: Path, argv: Sequence[str], *, lasting: bool) -> list[str]:
+    def wrap(
+        self, node: int, directory: Path, argv: Sequence[str], *, lasting: bool, guarded: bool = False
+    ) -> list[str]:
         """Return a command that runs `argv` under the seccomp filter.
 
         If `lasting` is true, the node's unsynced writes are tracked from its start, so that a power failure can lose
-        them.
+        them. If `guarded` is true, no signal makes its file calls fail (see `signal_guard`).
         """
-        scope = self._scopes.get(node, "faults")
+        scope = self._scopes.get(node, "guarded" if guarded else "faults")
         return _filtered_command(self._socket, node, directory, argv, lasting=lasting, scope=scope)
 
     async def watch(self, node: int, directory: Path, processes: Sequence[int]) -> None:
@@ -297,8 +299,22 @@ class DiskCalls:
         if self._interruptions.closed:
             return Interruption()
         published = os.pread(self._interruptions.fileno(), layout.size, node * layout.size)
-        at, continued = layout.unpack(published.ljust(layout.size, b"\0"))
-        return Interruption(at, continued) if at else Interruption()
+        at, continued, was_exposed = layout.unpack(published.ljust(layout.size, b"\0"))
+        return Interruption(at, continued, was_exposed) if at else Interruption()
+
+    async def harmful_signals(self, node: int) -> list[int]:
+        """Return the signals that would make the file calls of a guarded node fail if it had no guards."""
+        signals: list[int] = (await self.ask(node, "harmful_signals"))["signals"]
+        return signals
+
+    @asynccontextmanager
+    async def unguarded(self, node: int, processes: Sequence[int]) -> AsyncIterator[None]:
+        """Let another tracer attach to the processes of a node during the block."""
+        try:
+            await self.ask(node, "suspend_guards", processes=processes)
+            yield
+        finally:
+            await self.ask(node, "resume_guards")
 
     def has_failed(self) -> bool:
         """Return whether the supervisor has exited, after which every filtered call fails with ENOSYS."""

@@ -14,8 +14,8 @@ import sys
 import termios
 import time
 from collections import Counter
-from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
@@ -126,20 +126,30 @@ def _open(tracee: Tracee, path: str) -> int:
 
 
 @asynccontextmanager
-async def stalled(pid: int, counted: Counter[str], directory: Path) -> AsyncIterator[None]:
+async def stalled(
+    pid: int,
+    counted: Counter[str],
+    directory: Path,
+    untraced: Callable[[], AbstractAsyncContextManager[None]] = nullcontext,
+) -> AsyncIterator[None]:
     """Redirect the output of a process and its descendants to a pipe that is not read. Raises ClusterError.
 
     On exit, two counters are added to `counted`. `outputs_unread` is the number of redirected processes, and
     `bytes_unread` is the amount of data left in the pipe.
 
     The pipe is a named pipe in `directory`, because a process in another user namespace cannot open the harness's
-    descriptors.
+    descriptors. The processes are traced only within `untraced`, which must keep other tracers away.
     """
     stall = _Stall(pid, directory.resolve() / f"output-{pid}-{id(counted)}.pipe")
+
+    async def while_untraced(act: Callable[[], None]) -> None:
+        async with untraced():
+            await asyncio.to_thread(act)
+
     try:
-        await run_shielded(asyncio.to_thread(stall.begin))
+        await run_shielded(while_untraced(stall.begin))
         yield
     finally:
         counted["outputs_unread"] += len(stall.saved)
         counted["bytes_unread"] += stall.unread_bytes()
-        await run_shielded(asyncio.to_thread(stall.end))
+        await run_shielded(while_untraced(stall.end))

@@ -12,6 +12,7 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import select
 import stat
 import struct
 import time
@@ -24,7 +25,7 @@ from seatrial.harness.environments.local.linux import seccomp_exec
 from seatrial.harness.environments.local.linux.host import call_libc
 from seatrial.harness.environments.local.persistence import INSPECTIONS, is_modelled
 
-CALL_NAMES: Final = {number: name for name, number in seccomp_exec.SCOPES["reads"][0].items()}
+CALL_NAMES: Final = {number: name for calls, _ in seccomp_exec.SCOPES.values() for name, number in calls.items()}
 CURRENT_DIRECTORY: Final = -100
 PATH_MAX: Final = 4096
 IOV_MAX: Final = 1024
@@ -40,6 +41,7 @@ ATTRIBUTE_BYTES_MAX: Final = 1 << 16
 AIO_REQUEST: Final = struct.Struct("<12xIH2xIQQq")
 AIO_WRITE, AIO_FSYNC, AIO_FDATASYNC, AIO_WRITEV = 1, 2, 3, 8
 AIO_REQUESTS_MAX: Final = 1 << 16
+HANDLER_AND_FLAGS: Final = struct.Struct("<QQ")  # the start of a `struct sigaction`
 # The errors that show that the kernel will reject a call.
 REJECTIONS: Final = (errno.ENOENT, errno.ENOTDIR, errno.EFAULT, errno.ELOOP, errno.ENAMETOOLONG, errno.ESRCH)
 
@@ -65,6 +67,11 @@ def read_proc(path: str) -> str:
         return os.fsdecode(b"".join(iter(lambda: os.read(descriptor, 1 << 16), b"")))
     finally:
         os.close(descriptor)
+
+
+def status_field(thread: int, name: str) -> str:
+    """Return the first word of a field in a thread's status, such as "Tgid". Raises OSError."""
+    return read_proc(f"/proc/{thread}/status").partition(f"\n{name}:")[2].split()[0]
 
 
 def copy_descriptor(pid: int, descriptor: int) -> int:
@@ -307,6 +314,38 @@ class Call:
             return self._on_descriptor("read", self.arguments[0]) is not None
         except FileNotFoundError:
             return False
+
+    def signal_action(self) -> tuple[int, int]:
+        """Return the handler and the flags that a call of `rt_sigaction` sets. Raises OSError."""
+        handler, flags = HANDLER_AND_FLAGS.unpack(self._memory((self.arguments[1], HANDLER_AND_FLAGS.size)))
+        return handler, flags
+
+    def would_wait(self) -> bool:
+        """Return whether this call would now wait for another process, as a write to a full pipe does."""
+        first, second, third, *_ = self.arguments
+        try:
+            if self.name in seccomp_exec.OPENS:
+                directory, address, flags = self._open_arguments()
+                is_pipe = stat.S_ISFIFO(os.stat(self._absolute(directory, self._string(address))).st_mode)
+                return is_pipe and not flags & os.O_NONBLOCK
+            if self.name == "splice":
+                return self._would_wait_for(first, select.POLLIN) or self._would_wait_for(third, select.POLLOUT)
+            if self.name == "sendfile":
+                return self._would_wait_for(second, select.POLLIN) or self._would_wait_for(first, select.POLLOUT)
+            return "write" in self.name and self._would_wait_for(first, select.POLLOUT)
+        except OSError:  # A call on a missing file or a closed descriptor does not wait.
+            return False
+
+    def _would_wait_for(self, descriptor: int, event: int) -> bool:
+        if stat.S_ISREG(os.stat(self._handle(descriptor)).st_mode):
+            return False
+        copy = copy_descriptor(int(status_field(self.thread, "Tgid")), ctypes.c_int(descriptor).value)
+        try:
+            poll = select.poll()
+            poll.register(copy, event)
+            return os.get_blocking(copy) and not poll.poll(0)
+        finally:
+            os.close(copy)
 
     def _on_host(self, path: str) -> str:
         """Translate a path from /proc, which for a node in a container is a path in that container."""

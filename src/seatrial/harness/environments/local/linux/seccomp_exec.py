@@ -27,7 +27,7 @@ ARM64 = {
     "setxattr": 5, "lsetxattr": 6, "fsetxattr": 7, "removexattr": 14, "lremovexattr": 15, "fremovexattr": 16,
     "mmap": 222, "close": 57, "io_setup": 0, "read": 63, "pread64": 67, "readv": 65, "preadv": 69, "preadv2": 286,
     "getdents64": 61, "fstat": 80, "newfstatat": 79, "statx": 291, "faccessat": 48, "seccomp": 277,
-    "utimensat": 88, "fchownat": 54, "fchown": 55, "mknodat": 33, "readlinkat": 78,
+    "utimensat": 88, "fchownat": 54, "fchown": 55, "mknodat": 33, "readlinkat": 78, "rt_sigaction": 134,
 }
 # fmt: on
 
@@ -72,9 +72,11 @@ LOOKUPS = _native({
 })
 # fmt: on
 FOR_FAULTS = WRITES | SYNCS | OPENS | NAMES | ASYNCHRONOUS
+FOR_GUARDING = FOR_FAULTS | _native({"rt_sigaction": 13})
 FOR_CONFINEMENT = OPENS | NAMES | ATTRIBUTES | UNRECORDED | LINK_READS | _native({"truncate": 76})
 FOR_RECORDING = FOR_FAULTS | FOR_CONFINEMENT | _native({"mmap": 9, "close": 3, "io_uring_setup": 425, "io_setup": 206})
 MAP_SHARED = 1
+ANY_BIT = 0xFFFFFFFF
 CREATING = {"open": (1, os.O_TRUNC | os.O_CREAT), "openat": (2, os.O_TRUNC | os.O_CREAT)}
 WRITING_FLAGS = os.O_TRUNC | os.O_CREAT | os.O_WRONLY | os.O_RDWR
 WRITING = {"open": (1, WRITING_FLAGS), "openat": (2, WRITING_FLAGS)}
@@ -82,6 +84,7 @@ WRITING = {"open": (1, WRITING_FLAGS), "openat": (2, WRITING_FLAGS)}
 # mask.
 SCOPES = {
     "faults": (FOR_FAULTS, CREATING),
+    "guarded": (FOR_GUARDING, {**CREATING, "rt_sigaction": (1, ANY_BIT)}),
     "confinement": (FOR_CONFINEMENT, WRITING),
     "changes": (FOR_RECORDING, {**WRITING, "mmap": (3, MAP_SHARED)}),
     "reads": (FOR_RECORDING | READS | LOOKUPS, {"mmap": (3, MAP_SHARED)}),

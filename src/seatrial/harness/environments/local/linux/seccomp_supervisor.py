@@ -35,8 +35,14 @@ from typing import Any, Final
 
 from seatrial.harness.environments.local.linux import seccomp_exec
 from seatrial.harness.environments.local.linux.io_uring import only_polls
-from seatrial.harness.environments.local.linux.seccomp_calls import Call, RequestedOperation, copy_descriptor, read_proc
+from seatrial.harness.environments.local.linux.seccomp_calls import (
+    Call,
+    RequestedOperation,
+    copy_descriptor,
+    status_field,
+)
 from seatrial.harness.environments.local.linux.seccomp_confinement import ALLOW, Confinement, Seen
+from seatrial.harness.environments.local.linux.seccomp_handlers import HarmfulHandlers
 from seatrial.harness.environments.local.linux.seccomp_tracking import LoggingTracker, Tracker, UnsyncedWrites, relative
 from seatrial.harness.environments.local.persistence import INSPECTIONS, Operation, label_of
 from seatrial.harness.environments.local.unsynced import open_regardless
@@ -49,7 +55,7 @@ MESSAGE_BYTES = 1 << 16
 ASYNCHRONOUS: Final = ("io_uring_setup", "io_uring_enter", "io_setup", "io_submit")
 PROBLEMS_MAX: Final = 20
 BLOCK_BYTES: Final = 4096
-INTERRUPTION: Final = struct.Struct("d?")  # The fields of `interruptions.Interruption`, or zeros.
+INTERRUPTION: Final = struct.Struct("d??")  # The fields of `interruptions.Interruption`, or zeros.
 
 
 @dataclass
@@ -116,6 +122,7 @@ class SupervisedNode:
     tracker: Tracker | None = None
     confinement: Confinement | None = None
     rules: dict[int, CallFault] = field(default_factory=dict)
+    handlers: HarmfulHandlers = field(default_factory=HarmfulHandlers)
     unexamined: int = 0
     problems: list[str] = field(default_factory=list)
     asynchronous: str = ""  # The asynchronous I/O interface that the node has used.
@@ -124,6 +131,7 @@ class SupervisedNode:
     held_by: int = 0  # The rule that holds the node's calls.
     interrupted: bool = False
     interrupted_at: float = 0
+    was_exposed: bool = False  # at that time
 
     def set_interrupted(self, interrupted: bool) -> None:
         """Report to the harness whether a signal has just interrupted a file system call of the node.
@@ -134,9 +142,9 @@ class SupervisedNode:
         the call yet. A local disk never causes that error, so an exit that follows it is not a bug in the node.
         """
         if interrupted:
-            self.interrupted_at = time.monotonic()
+            self.interrupted_at, self.was_exposed = time.monotonic(), self.handlers.is_exposed()
         if interrupted or self.interrupted:
-            published = INTERRUPTION.pack(self.interrupted_at, not interrupted)
+            published = INTERRUPTION.pack(self.interrupted_at, not interrupted, self.was_exposed)
             os.pwrite(self.interruptions, published, self.number * INTERRUPTION.size)
         self.interrupted = interrupted
 
@@ -281,6 +289,7 @@ class Supervisor:
         if starts:
             node.stopped, node.full_file, node.held_by = False, "", 0
             node.interrupted = False
+            node.handlers.restart()
             os.pwrite(self._interruptions, bytes(INTERRUPTION.size), node.number * INTERRUPTION.size)
             self._do_position(node)
             if isinstance(node.tracker, LoggingTracker):
@@ -305,6 +314,15 @@ class Supervisor:
     def _do_status(self, node: SupervisedNode) -> dict[str, Any]:
         writes_seen = node.tracker.counted["writes_seen"] if isinstance(node.tracker, UnsyncedWrites) else 0
         return {"problems": node.problems, "writes_seen": writes_seen}
+
+    def _do_harmful_signals(self, node: SupervisedNode) -> dict[str, list[int]]:
+        return {"signals": node.handlers.signals()}
+
+    def _do_suspend_guards(self, node: SupervisedNode, processes: list[int]) -> None:
+        node.handlers.suspend(processes)
+
+    def _do_resume_guards(self, node: SupervisedNode) -> None:
+        node.handlers.resume()
 
     def _do_track(self, node: SupervisedNode, directory: str) -> None:
         if node.tracker is None:
@@ -394,7 +412,9 @@ class Supervisor:
 
     def _handle(self, notification: Notification) -> None:
         node, call = self._listeners[notification.listener], notification.call
-        if call.name in ASYNCHRONOUS:
+        if call.name == "rt_sigaction":
+            node.handlers.add(call)
+        elif call.name in ASYNCHRONOUS:
             # Reject asynchronous I/O while recording. A program that never gets it falls back to ordinary syscalls.
             if isinstance(node.tracker, LoggingTracker):
                 if node.confinement is not None:
@@ -538,7 +558,7 @@ def _write_half(
 def _seek(thread: int, descriptor: int, offset: int) -> bool:
     """Move the offset of another process's descriptor. Return False if the host forbids it."""
     try:
-        shared = copy_descriptor(int(read_proc(f"/proc/{thread}/status").split("Tgid:")[1].split()[0]), descriptor)
+        shared = copy_descriptor(int(status_field(thread, "Tgid")), descriptor)
     except PermissionError:
         return False
     os.lseek(shared, offset, os.SEEK_SET)

@@ -3,25 +3,16 @@
 from __future__ import annotations
 
 import mmap
-import signal
-import struct
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
-from typing import Final
 
 from seatrial.harness.environments.local.linux.ptrace import Tracee, with_tracee
+from seatrial.harness.environments.local.linux.seccomp_calls import HANDLER_AND_FLAGS
+from seatrial.harness.environments.local.linux.seccomp_handlers import HARMLESS_SIGNALS, SA_RESTART
 from seatrial.harness.environments.local.subreaper import read_proc
 
 MMAP, MUNMAP, RT_SIGACTION = 9, 11, 13
-SA_RESTART: Final = 0x10000000
-HANDLER_AND_FLAGS: Final = struct.Struct("<QQ")
-# The signals in the first set are raised by a thread's own instructions. Those in the second are sent only to end a
-# process.
-IGNORED: Final = frozenset(
-    {signal.SIGILL, signal.SIGTRAP, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGSEGV, signal.SIGSYS}
-    | {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}
-)
 
 
 def interrupting_signals(pids: Iterable[int]) -> set[int]:
@@ -32,7 +23,7 @@ def interrupting_signals(pids: Iterable[int]) -> set[int]:
     found: set[int] = set()
     for pid in pids:
         mask = int((read_proc(f"{pid}/status").partition(b"SigCgt:")[2].split() or [b"0"])[0], 16)
-        caught = {number for number in range(1, 65) if mask >> (number - 1) & 1} - IGNORED - found
+        caught = {number for number in range(1, 65) if mask >> (number - 1) & 1} - HARMLESS_SIGNALS - found
         try:
             found |= with_tracee(pid, partial(_without_restart, caught)) if caught else set()
         except (ProcessLookupError, FileNotFoundError):

@@ -1,0 +1,123 @@
+"""Follows the signal handlers that a filtered node installs, and gives a guard to each process with a harmful one.
+
+A handler is *harmful* if it could make a filtered call fail with EINTR (see `signal_guard`). The supervisor imports
+this module, so it uses only the standard library.
+
+Invariant: a process has its guard before its call of `rt_sigaction` continues, unless the node `is_exposed`.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from seatrial.harness.environments.local.linux.seccomp_calls import REJECTIONS, Call, status_field
+from seatrial.harness.environments.local.linux.signal_guard import fork_guard
+
+SA_RESTART: Final = 0x10000000
+# The signals in the first set are raised by a thread's own instructions. Those in the second are sent only to end a
+# process.
+HARMLESS_SIGNALS: Final = frozenset(
+    {signal.SIGILL, signal.SIGTRAP, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGSEGV, signal.SIGSYS}
+    | {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}
+)
+SHELLS: Final = frozenset({"sh", "ash", "dash", "bash", "ksh", "mksh", "zsh", "busybox"})  # They retry after EINTR.
+# The signals that a runtime always catches without SA_RESTART, and that cannot fail a write, by its program's name.
+# Node.js gets its signal only from a debugger. The JVM sends its own only to a thread whose channel has been closed.
+RUNTIME_SIGNALS: Final[dict[str, set[int]]] = {"node": {signal.SIGUSR1}, "nodejs": {signal.SIGUSR1}, "java": {62}}
+
+
+class HarmfulHandlers:
+    """The harmful handlers of one node's processes, and their guards."""
+
+    def __init__(self) -> None:
+        self._installed: set[tuple[int, int]] = set()  # each process with a signal
+        self._guards: set[int] = set()
+        self._has_guard_failed = False
+        self._suspensions = 0
+        self._unguarded: set[int] = set()  # the processes that wait for the end of a suspension
+
+    def restart(self) -> None:
+        """Forget the processes of a node that starts again."""
+        self._end_guards()
+        self._installed, self._unguarded, self._has_guard_failed = set(), set(), False
+
+    def add(self, call: Call) -> None:
+        """Note a call of `rt_sigaction` that is about to continue."""
+        try:
+            pid, number = int(status_field(call.thread, "Tgid")), call.arguments[0] & 0xFFFFFFFF
+            if _installs_harmful_handler(call, number):
+                self._installed.add((pid, number))
+                self._guard(pid)
+            else:
+                self._installed.discard((pid, number))
+        except OSError as error:
+            self._has_guard_failed |= error.errno not in REJECTIONS
+
+    def signals(self) -> list[int]:
+        """Return the signals that a running process catches with a harmful handler."""
+        return sorted({number for pid, number in self._installed if _field_of(pid, "SigCgt", 16) >> (number - 1) & 1})
+
+    def is_exposed(self) -> bool:
+        """Return whether a process may have a harmful handler but no guard, as when the host forbids tracing it."""
+        self._reap_guards()
+        return self._has_guard_failed or bool(self._unguarded)
+
+    def suspend(self, processes: Iterable[int]) -> None:
+        """End the guards of these processes until `resume`, because a process can have only one tracer."""
+        self._suspensions += 1
+        self._unguarded.update(filter(self._is_guarded, processes))
+        self._end_guards()
+
+    def resume(self) -> None:
+        self._suspensions -= 1
+        waiting, self._unguarded = self._unguarded, set()
+        for pid in waiting:
+            self._guard(pid)
+
+    def _guard(self, pid: int) -> None:
+        self._reap_guards()
+        if self._suspensions:
+            self._unguarded.add(pid)
+        elif not (self._has_guard_failed or self._is_guarded(pid)):
+            if guard := fork_guard(pid):
+                self._guards.add(guard)
+            else:
+                self._has_guard_failed = True
+
+    def _is_guarded(self, pid: int) -> bool:
+        return _field_of(pid, "TracerPid") in self._guards
+
+    def _reap_guards(self) -> None:
+        for guard in list(self._guards):
+            has_exited, status = os.waitpid(guard, os.WNOHANG)
+            if has_exited:
+                self._guards.remove(guard)
+                self._has_guard_failed |= status != 0
+
+    def _end_guards(self) -> None:
+        while self._guards:
+            guard = self._guards.pop()
+            os.kill(guard, signal.SIGKILL)
+            os.waitpid(guard, 0)
+
+
+def _installs_harmful_handler(call: Call, number: int) -> bool:
+    if number in HARMLESS_SIGNALS or not 0 < number < signal.NSIG:
+        return False
+    handler, flags = call.signal_action()
+    if handler in (signal.SIG_DFL, signal.SIG_IGN) or flags & SA_RESTART:
+        return False
+    program = Path(f"/proc/{call.thread}/exe").readlink().name
+    return program not in SHELLS and number not in RUNTIME_SIGNALS.get(program, ())
+
+
+def _field_of(pid: int, name: str, base: int = 10) -> int:
+    """Return a number from the status of a process, or 0 if it has exited."""
+    try:
+        return int(status_field(pid, name), base)
+    except (FileNotFoundError, ProcessLookupError):
+        return 0

@@ -1,0 +1,122 @@
+"""Keeps signals from failing a process's filtered calls with EINTR, by tracing it on x86-64.
+
+Until the seccomp supervisor has received a call, Linux lets a signal interrupt it. If the handler lacks SA_RESTART, the
+call then fails without having run. A *guard* is a process that sees each signal before the handler does, and tells
+Linux to repeat such a call afterwards. It follows the threads and forks of its process until they run another program.
+
+Invariant: a call that would have waited without the filter, such as a write to a full pipe, still fails with EINTR.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import signal
+import struct
+import traceback
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NoReturn
+
+from seatrial.harness.environments.local.linux.host import call_libc
+from seatrial.harness.environments.local.linux.seccomp_calls import Call, status_field
+from seatrial.harness.environments.local.linux.seccomp_exec import FOR_GUARDING
+from seatrial.lifetimes.processes import die_with_parent
+
+POKE_REGISTER, CONTINUE, GET_REGISTERS, DETACH, SEIZE, LISTEN = 6, 7, 12, 17, 0x4206, 0x4208
+FORK, VFORK, CLONE, EXEC, STOP = 1, 2, 3, 4, 128  # the events that a tracer is told of
+FOLLOWED: Final = sum(1 << event for event in (FORK, VFORK, CLONE, EXEC))
+ALL_THREADS: Final = 0x40000000  # __WALL
+# The fields of `struct user_regs_struct` that describe a system call: r10, r9, r8, rax, rdx, rsi, rdi and orig_rax.
+REGISTERS: Final = struct.Struct("<56x3Qq8x3Qq88x")
+RESULT_OFFSET: Final = 80  # that of rax
+ERESTARTSYS: Final = 512  # Linux repeats the call unless a handler without SA_RESTART runs.
+ERESTARTNOINTR: Final = 513  # Linux always repeats the call.
+FILTERED: Final = frozenset(FOR_GUARDING.values())
+
+
+def fork_guard(pid: int) -> int | None:
+    """Return the pid of a new guard once it traces the process, or None if it cannot. On an error, it exits with 1."""
+    reader, writer = os.pipe()
+    parent, guard = os.getpid(), os.fork()
+    if not guard:
+        _run(pid, parent, ready=writer)
+    os.close(writer)
+    is_tracing = bool(os.read(reader, 1))
+    os.close(reader)
+    if not is_tracing:
+        os.waitpid(guard, 0)
+    return guard if is_tracing else None
+
+
+def _run(pid: int, parent: int, ready: int) -> NoReturn:
+    try:
+        die_with_parent(parent)
+        # The supervisor's listeners and files must close when it closes them.
+        os.closerange(3, ready)
+        os.closerange(ready + 1, max(_numbers_in("/proc/self/fd")) + 1)
+        _seize(pid)
+        os.write(ready, b"+")
+        with suppress(ChildProcessError):  # No thread is left.
+            while True:
+                _resume(*os.waitpid(-1, ALL_THREADS))
+        os._exit(0)
+    except BaseException:  # A fork must never return into the supervisor's loop.
+        traceback.print_exc()
+        os._exit(1)
+
+
+def _numbers_in(directory: str) -> set[int]:
+    return {int(entry.name) for entry in Path(directory).iterdir()}
+
+
+def _seize(pid: int) -> None:
+    """Trace every thread of a process, without stopping it. Raises PermissionError."""
+    seen: set[int] = set()
+    with suppress(FileNotFoundError, ProcessLookupError):  # The process has exited.
+        while threads := _numbers_in(f"/proc/{pid}/task") - seen:
+            seen |= threads
+            for thread in threads:
+                with suppress(FileNotFoundError, ProcessLookupError):
+                    _seize_thread(thread)
+
+
+def _seize_thread(thread: int) -> None:
+    try:
+        call_libc("ptrace", SEIZE, thread, 0, FOLLOWED)
+    except PermissionError:
+        is_followed = int(status_field(thread, "TracerPid")) == os.getpid()  # A traced thread has created it.
+        has_exited = status_field(thread, "State") in "ZX"
+        if not (is_followed or has_exited):
+            raise
+
+
+def _resume(thread: int, status: int) -> None:
+    """Let a thread that has stopped go on as if it were not traced."""
+    if not os.WIFSTOPPED(status):
+        return
+    event, number = status >> 16, os.WSTOPSIG(status)
+    with suppress(ProcessLookupError):  # The thread has been killed.
+        if event == EXEC:  # The new program has no handlers.
+            call_libc("ptrace", DETACH, thread, 0, 0)
+        elif event == STOP and number != signal.SIGTRAP:  # The process is paused until SIGCONT.
+            call_libc("ptrace", LISTEN, thread, 0, 0)
+        elif event:
+            call_libc("ptrace", CONTINUE, thread, 0, 0)
+        else:
+            if _was_interrupted_in_filter(thread):
+                call_libc("ptrace", POKE_REGISTER, thread, RESULT_OFFSET, -ERESTARTNOINTR)
+            call_libc("ptrace", CONTINUE, thread, 0, number)
+
+
+def _was_interrupted_in_filter(thread: int) -> bool:
+    registers = ctypes.create_string_buffer(REGISTERS.size)
+    call_libc("ptrace", GET_REGISTERS, thread, 0, registers)
+    fourth, sixth, fifth, result, third, second, first, number = REGISTERS.unpack(registers.raw)
+    if result != -ERESTARTSYS or number not in FILTERED:
+        return False
+    return not Call(thread, number, [first, second, third, fourth, fifth, sixth], _open_memory).would_wait()
+
+
+def _open_memory(thread: int) -> int:
+    return os.open(f"/proc/{thread}/mem", os.O_RDONLY)

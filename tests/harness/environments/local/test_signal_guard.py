@@ -1,0 +1,109 @@
+"""Under the filter with its guards, a signal interrupts the same calls as on plain Linux."""
+
+import asyncio
+import json
+import os
+import random
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+from tests.harness.environments.local.test_seccomp_supervisor import opened
+
+from seatrial.harness.environments.local.linux.disk_faults import cannot_attach, unavailable
+from seatrial.harness.environments.local.linux.ptrace import GETPID, with_tracee
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(unavailable() or cannot_attach()), reason="needs ptrace")]
+PYTHON = [sys.executable, "-I", "-S"]
+PROGRAM = [*PYTHON, str(Path(__file__).with_name("testdata") / "interrupted_calls.py")]
+WAITING = ["write-full-pipe", "write-full-socket", "open-fifo", "splice-empty-pipe", "sendfile-full-socket"]
+WAITING += ["read-empty-pipe"]
+IMMEDIATE = ["write", "pwrite", "fsync", "ftruncate", "create", "rename", "mkdir", "unlink-missing", "write-closed"]
+IMMEDIATE += ["write-pipe", "write-full-pipe-nonblocking", "write-socket", "open-fifo-nonblocking", "sigaction"]
+CATCHES = "signal.signal(signal.SIGUSR1, print)"
+
+
+def start(bench, argv, *, guarded=True):
+    argv = bench.disks.wrap(1, bench.data, argv, lasting=True, guarded=guarded)
+    logs, inherited = bench.data.parent, bench.disks.inherited
+    return bench.processes.spawn("node", argv, environment={}, cwd=bench.data, logs=logs, inherited=inherited)
+
+
+def errors_under_filter(root, place, calls, *, guarded):
+    async def run():
+        async with opened(root) as bench:
+            (supervisor,) = bench.processes.alive
+            node = start(bench, [*PROGRAM, place, str(supervisor.pid), *calls], guarded=guarded)
+            assert await asyncio.wait_for(node.wait(), 60) == 0, node.log_tail()
+            return json.loads(node.log_tail().splitlines()[-1])
+
+    return asyncio.run(run())
+
+
+async def until(is_true):
+    async with asyncio.timeout(60):
+        while not is_true():
+            await asyncio.sleep(0.01)
+
+
+async def started(bench, statements):
+    """Start a program that runs the statements and then waits."""
+    program = f"import os, signal, sys, time\n{statements}\nos.mkdir('ready')\ntime.sleep(600)"
+    node = start(bench, [*PYTHON, "-c", program])
+    await until((bench.data / "ready").exists)
+    return node
+
+
+def tracer_of(pid):
+    return int(Path(f"/proc/{pid}/status").read_text().split("TracerPid:")[1].split()[0])
+
+
+@pytest.mark.parametrize("place", ["main", "older-thread", "newer-thread", "fork"])
+def test_calls_fail_as_they_do_without_the_filter(tmp_path, place):
+    calls = random.Random(place).sample([*WAITING, *IMMEDIATE], len(WAITING) + len(IMMEDIATE))
+    plain = subprocess.run([*PROGRAM, place, "0", *calls], cwd=tmp_path, capture_output=True, timeout=60, check=True)
+    expected = json.loads(plain.stdout)
+    assert {name for name, error in expected.items() if error == "EINTR"} == set(WAITING)
+    assert errors_under_filter(tmp_path, place, calls, guarded=True) == expected
+
+
+def test_the_filter_alone_makes_those_calls_fail(tmp_path):
+    calls = ["write", "fsync", "create"]
+    assert errors_under_filter(tmp_path, "main", calls, guarded=False) == dict.fromkeys(calls, "EINTR")
+
+
+@pytest.mark.parametrize(
+    ("statements", "signals", "is_traced"),
+    [
+        (CATCHES, [signal.SIGUSR1], True),
+        (f"{CATCHES}; signal.siginterrupt(signal.SIGUSR1, False)", [], True),
+        (f"{CATCHES}; os.execvp('sh', ['sh', '-c', 'mkdir ready; sleep 600; exit'])", [], False),
+        ("signal.signal(signal.SIGTERM, print); signal.signal(signal.SIGUSR1, signal.SIG_IGN)", [], False),
+    ],
+    ids=["harmful", "mended", "another program", "harmless"],
+)
+def test_only_a_harmful_handler_gets_a_guard(tmp_path, statements, signals, is_traced):
+    async def run():
+        async with opened(tmp_path) as bench:
+            node = await started(bench, statements)
+            assert await bench.disks.harmful_signals(1) == signals
+            assert bool(tracer_of(node.pid)) == is_traced
+
+    asyncio.run(run())
+
+
+def test_a_guard_makes_way_for_another_tracer_and_ends_with_its_process(tmp_path):
+    async def run():
+        async with opened(tmp_path) as bench:
+            node = await started(bench, CATCHES)
+            async with bench.disks.unguarded(1, [node.pid]):
+                assert with_tracee(node.pid, lambda tracee: tracee.call(GETPID)) == node.pid
+            guard = psutil.Process(tracer_of(node.pid))
+            os.kill(node.pid, signal.SIGTERM)
+            assert await asyncio.wait_for(node.wait(), 60) == -signal.SIGTERM
+            await until(lambda: guard.status() == psutil.STATUS_ZOMBIE)
+
+    asyncio.run(run())
