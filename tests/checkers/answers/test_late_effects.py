@@ -523,7 +523,7 @@ def test_a_twin_shows_the_effects_of_all_pending_changes_and_no_more():
     ("after", "later", "is_decided"),
     [
         (rows(2, 3), [rows(1, 2, 3), rows(3)], False),
-        (rows(2, 3), [*[rows(1, 2, 3)] * 2, rows(3)], False),
+        (rows(2, 3), [*[rows(1, 2, 3)] * 2, rows(3)], True),
         (rows(2, 3), [*[rows(1, 2, 3)] * 3, rows(3)], True),
         (rows(2, 3), [*[rows(2, 3)] * 3, rows(3)], True),
         (rows(3), [*[rows(2, 3)] * 3, rows(3)], True),
@@ -531,7 +531,7 @@ def test_a_twin_shows_the_effects_of_all_pending_changes_and_no_more():
         (rows(2, 3), [rows(1, 2, 3, 4), *[rows(1, 2, 3)] * 2, rows(3)], True),
     ],
 )
-def test_a_change_without_a_key_has_lasted_until_the_reading_before_its_last_removal(after, later, is_decided):
+def test_a_change_without_a_key_may_have_lasted_until_the_reading_of_its_last_removal(after, later, is_decided):
     log = across_fault(Log(), "compact", rows(1, 2, 3), after, read_after_s=1)
     first, *rest = later
     follow_twin(log, [("create", rows()), ("add", rows(1, 2, 3)), ("compact", first), *(("", one) for one in rest)])
@@ -641,6 +641,21 @@ def test_a_change_without_a_key_is_slow_only_if_it_lasts_until_the_fault(delay_s
     log.fault()
     log.check({"n2": rows()})
     try_twin(log, rows(), delay_s=delay_s)
+    assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
+
+
+@pytest.mark.parametrize(("shown_s", "is_decided"), [(0.32, False), (0.37, True), (0.42, True)])
+def test_a_change_without_a_key_is_past_only_if_a_twin_has_shown_its_end_well_before_the_fault(shown_s, is_decided):
+    log = across_fault(Log(), "compact", rows(1), rows(), read_after_s=0.39)
+    log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
+    log.change("create", "n7")
+    log.change("add", "n7")
+    log.read({"n7": rows(1)})
+    log.queue("compact")
+    log.wait(shown_s)
+    log.read({"n7": rows()})
+    log.add(TwinsEnded.of(TwinPurpose.QUEUE))
+    assert not log.suspects
     assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
 
 

@@ -271,8 +271,8 @@ def test_a_mirror_gets_its_changes_at_the_original_s_intervals_until_one_loses_a
 
 @pytest.mark.parametrize("changes", ["create add compact", "create add compact compact"])
 @pytest.mark.parametrize("age_s", [1.2, 1.3, 1.4, 1.7])
-@pytest.mark.parametrize(("margin_s", "is_slow"), [(-0.03, False), (0.03, True)])
-def test_a_twin_is_read_just_when_its_request_is_as_old_as_the_original_s_at_the_fault(
+@pytest.mark.parametrize(("margin_s", "is_slow"), [(-0.12, False), (-0.02, True), (0.02, True)])
+def test_a_twin_is_read_just_before_its_request_is_as_old_as_the_original_s_at_the_fault(
     changes, age_s, margin_s, is_slow
 ):
     experiment = retention(changes, row_age_s=age_s + 0.5, delay_s=age_s + margin_s, age_s=age_s)

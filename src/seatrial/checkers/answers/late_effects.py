@@ -16,7 +16,7 @@ either, so it looks at what they do without a fault. A change is *pending* until
 A compaction that no read shows therefore explains nothing. An object whose loss is explained does not count as
 compared. A loss is undecided if the twin never had what was lost, or expired before it had had 25 s.
 
-A change without a key explains a loss only if it is slow, or has done the same to a *mirror* (`purges`).
+A change without a key explains a loss only if it may be slow, or has done the same to a *mirror* (`purges`).
 
 A read without a key must keep naming an object with a pending change, unless it does not name the twin. The object's
 entry, and any total, are not compared.
@@ -50,7 +50,7 @@ from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import Change, Declaration, Question, Twinned
 from seatrial.checkers.answers.objects import Objects
-from seatrial.checkers.answers.purges import KeylessLoss, Purges, TwinReading
+from seatrial.checkers.answers.purges import JITTER_NS, KeylessLoss, Purges, TwinReading
 from seatrial.checkers.answers.queued import QUEUE_WAIT_S_MAX, QueuedChanges
 from seatrial.checkers.answers.rules import Mismatch, Replies
 from seatrial.checkers.answers.written import marks_of, start_of
@@ -322,7 +322,7 @@ class LateEffects:
         return is_loss(mismatch, self._habits[mismatch.question.read]) and self.is_like_twins(mismatch)
 
     def losses_after_past_changes(self, mismatches: Iterable[Mismatch]) -> list[KeylessLoss]:
-        """Return the losses whose change without a key was slow on no twin, and has not caused them in a mirror."""
+        """Return the losses whose change without a key ended soon on every twin, and has not caused them in a mirror."""
         experiment = self._current
         losses: list[KeylessLoss] = []
         for mismatch in filter(self._is_allowed_loss, mismatches):
@@ -333,7 +333,7 @@ class LateEffects:
         return [
             loss
             for loss in losses
-            if longest_ns[loss.change.operation] < loss.until_fault_ns
+            if longest_ns[loss.change.operation] + JITTER_NS < loss.until_fault_ns
             and not any(self._purges.is_mirrored(loss, one) for one in experiment.readings_of_mirrors(loss.question))
         ]
 

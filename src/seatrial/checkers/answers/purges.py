@@ -4,21 +4,21 @@ A purge is answered with 202, spares recent rows, and ends 0.1 s later. If a res
 rows, just as it does on an older twin. No read proves that such a change is done, because it may work in steps. So
 the twin's loss counts only with one of these:
 
-- The operation is *slow*: some twin still had the values that it then lost when its request was as old as the
-  original's was at the fault. A restart may rightly complete such a request.
+- The operation may be *slow*: not every twin had shown its whole loss before its request was as old as the original's
+  was at the fault. A restart may rightly complete such a request.
 - A *mirror* has kept no more than the original. It is a further twin, whose changes keep the original's intervals.
 
 Any other loss is undecided. So is that of values which were written after the only pending request had visibly removed
 others from the same object.
 
-Invariant: a request has lasted only until a reading before its effect, so rare readings never make it slow.
+Invariant: a request may have lasted until the reading that showed its effect, so rare readings never make it past.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from seatrial.checkers.answers.effects import DELETES, count_at, effects_of, shrunk_paths, values_in
 from seatrial.checkers.answers.fields import Answer
@@ -27,6 +27,10 @@ from seatrial.checkers.answers.log import Change, Declaration, Question
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.queued import QueuedChanges
 from seatrial.checkers.answers.rules import Mismatch, Replies
+
+JITTER_NS: Final = (
+    50_000_000  # Two requests may differ by this much in their time, and a fault is logged a little late.
+)
 
 
 class TwinReading(NamedTuple):
@@ -49,7 +53,7 @@ class KeylessLoss(NamedTuple):
         deletes: Whether the twin's first loss was that of the whole object.
         change: The original's last request of the operation that the twin had got last.
         until_fault_ns: The time from that request to the fault.
-        lasted_ns: The longest time from a request to a reading of the twin that preceded a loss.
+        lasted_ns: The longest time from a request to the end of a reading of the twin that showed a loss.
         ended_ns: The time of the reading that showed the twin's last loss.
     """
 
@@ -121,7 +125,7 @@ class Purges:
         for path in self._lost_paths(mismatch) if keyless else ():
             if not (drops := self._drops(path, twin)):
                 continue
-            (_, first_loss), (_, last_loss) = drops[0], drops[-1]
+            first_loss, last_loss = drops[0], drops[-1]
             operation = first_loss.keyless and first_loss.keyless.operation
             change = ([one for one in keyless if one.operation == operation] or keyless)[-1]
             yield KeylessLoss(
@@ -131,7 +135,7 @@ class Purges:
                 deletes=not self._count(EXISTENCE, first_loss),
                 change=change,
                 until_fault_ns=self._queued.next_fault_ns(mismatch.since) - change.time_ns,
-                lasted_ns=max(before.replies.time_ns - self._changed_ns(after.replies) for before, after in drops),
+                lasted_ns=max(one.replies.ended_ns - self._changed_ns(one.replies) for one in drops),
                 ended_ns=last_loss.replies.time_ns,
             )
 
@@ -143,10 +147,10 @@ class Purges:
             return False
         return self._count(loss.path, living[-1]) <= loss.kept
 
-    def _drops(self, path: str, readings: Sequence[TwinReading]) -> list[tuple[TwinReading, TwinReading]]:
-        """Return the readings around each loss. An object's end after an earlier loss is more likely its expiry."""
-        drops = [pair for pair in pairwise(readings) if self._count(path, pair[1]) < self._count(path, pair[0])]
-        return [*drops[:1], *(pair for pair in drops[1:] if self._count(EXISTENCE, pair[1]))]
+    def _drops(self, path: str, readings: Sequence[TwinReading]) -> list[TwinReading]:
+        """Return the readings that show a loss. An object's end after an earlier loss is more likely its expiry."""
+        drops = [after for before, after in pairwise(readings) if self._count(path, after) < self._count(path, before)]
+        return [*drops[:1], *(one for one in drops[1:] if self._count(EXISTENCE, one))]
 
     def _count(self, path: str, reading: TwinReading) -> int:
         return count_at(path, reading.replies.answers[0], self._habits[reading.replies.question.read])

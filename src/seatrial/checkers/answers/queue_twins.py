@@ -26,7 +26,7 @@ from seatrial.checkers.answers.actions import (
 from seatrial.checkers.answers.late_effects import LATENESS_NS
 from seatrial.checkers.answers.log import Change, Question, SurveyKind, Twinned, TwinPurpose, TwinsEnded
 from seatrial.checkers.answers.planner import Planner
-from seatrial.checkers.answers.purges import KeylessLoss
+from seatrial.checkers.answers.purges import JITTER_NS, KeylessLoss
 from seatrial.checkers.answers.queued import QUEUE_WAIT_S_MAX, QUEUE_WAIT_S_MIN
 from seatrial.checkers.answers.rules import Mismatch
 from seatrial.checkers.answers.sequences import Step
@@ -162,13 +162,13 @@ class QueueTwins:
             yield Pause(max(until_fault_s if 0 < until_fault_s < pause_s + FIRST_PAUSE_S else pause_s, FIRST_PAUSE_S))
 
     def _until_fault_s(self) -> float:
-        """Return how soon the twins' last change without a key is as old as the originals' was at the fault.
+        """Return how soon the twins' last change without a key is almost as old as the originals' was at the fault.
 
-        Only a reading at that time can show that a change is slow, if it is barely so.
+        A later reading cannot show that a change is past. This one may itself take `JITTER_NS`.
         """
         fault_ns = max(self._pairs.queued.next_fault_ns(one.since) for one in self._mismatches)
         original_ns = max((one.time_ns for one in self._pending_keyless()), default=fault_ns)
-        return (self._last_keyless_ns() + fault_ns - original_ns) / 1e9 - self._now_s()
+        return (self._last_keyless_ns() + fault_ns - original_ns - 2 * JITTER_NS) / 1e9 - self._now_s()
 
     def _last_keyless_ns(self) -> int:
         """Return the time of the last change without a key that the twins have met, or 0."""
