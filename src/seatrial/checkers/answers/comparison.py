@@ -61,7 +61,7 @@ class Comparison:
         self.tally = Tally()
         self.learner = Learner(declared, self.objects, self._written)
         self.unfaulted = Unfaulted(self.pairs, self.learner)
-        self.twins = Twins(declared, self.habits, self.objects, is_excused)
+        self.twins = Twins(self.pairs, is_excused)
         self.expiries = Expiries(settings, self.pairs, is_excused, self._finding)
         self.recurrences = Recurrences(self.pairs, self.decisions.found, self.tally, is_excused)
         self.survey = OpenSurvey(log.Survey(SurveyKind.BASELINE, 0), 0, self.pairs, is_excused)
@@ -132,7 +132,8 @@ class Comparison:
             case log.TwinsEnded(purpose=TwinPurpose.EXPIRY):
                 self._end_expiry_experiment()
             case log.TwinsEnded(purpose=TwinPurpose.QUEUE):
-                self.pairs.late_effects.conclude([*self.decisions.suspects(), *self.expiries.mismatches()])
+                mismatches = *self.decisions.suspects(), *self.expiries.mismatches(), *self.twins.pending_mismatches()
+                self.pairs.late_effects.conclude(mismatches)
             case log.TwinsEnded():
                 self.decisions.end_experiment(entry.keys, set(entry.postponed))
                 for mismatch in self.twins.conclude():

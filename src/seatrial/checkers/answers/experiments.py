@@ -415,6 +415,8 @@ class Experiments:
         yield self._partial_twins()  # A field that has since turned out to vary may have hidden another difference.
         if any(map(self._twins.lacks_retry, self._differing())):
             yield from self._await_recovery()
+        if (queued := self._twins.pending_mismatches()) and not self._requests.skips_waits:
+            yield from QueueTwins(self._planner, queued, self._slow_change_s).plan()
 
     def _imitating(self, originals: Sequence[Original], watch_s: float = 0) -> Experiment:
         return Experiment([self._imitation_of(one) for one in originals], watch_s, SENDING_S_MAX)

@@ -168,11 +168,16 @@ class LateEffects:
         """Return whether the changes that were pending at its earlier answer may have caused a mismatch."""
         if not mismatch.pending:
             return False
-        if not self.lacks_twin(mismatch):
-            experiment = self._ended[_baseline_of(mismatch)]
-            if mismatch.question not in experiment.unexplained and self._allows(experiment, mismatch):
-                return True
-        return all(self._have_had_effects(key, changes, mismatch) for key, changes in mismatch.pending.items())
+        return self.is_explained_by_twin(mismatch) or all(
+            self._have_had_effects(key, changes, mismatch) for key, changes in mismatch.pending.items()
+        )
+
+    def is_explained_by_twin(self, mismatch: Mismatch) -> bool:
+        """Return whether an ended experiment has shown that the pending changes of a mismatch may have caused it."""
+        if self.lacks_twin(mismatch):
+            return False
+        experiment = self._ended[_baseline_of(mismatch)]
+        return mismatch.question not in experiment.unexplained and self._allows(experiment, mismatch)
 
     def _have_had_effects(self, key: str, changes: Sequence[Change], mismatch: Mismatch) -> bool:
         """Return whether these operations have done the same to other objects. A deletion explains any loss."""
@@ -322,7 +327,7 @@ class LateEffects:
         return is_loss(mismatch, self._habits[mismatch.question.read]) and self.is_like_twins(mismatch)
 
     def losses_after_past_changes(self, mismatches: Iterable[Mismatch]) -> list[KeylessLoss]:
-        """Return the losses whose change without a key ended soon on every twin, and has not caused them in a mirror."""
+        """Return the losses whose change without a key was quick on every twin, and has not caused them in a mirror."""
         experiment = self._current
         losses: list[KeylessLoss] = []
         for mismatch in filter(self._is_allowed_loss, mismatches):

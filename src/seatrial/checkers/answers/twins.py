@@ -8,6 +8,9 @@ recovery has lost a counter. Twins also show which answers are possible if the f
 Two objects also differ for harmless reasons, such as random ids. Further twins show those, and so does the twin of a
 *reference*: an older object, as it was before it met any fault.
 
+A queued change without a key, such as a purge, may reach an object that was created after its request, and be over
+before the twins exist. So an object that has less than its twins is not compared if `late_effects` explains that.
+
 Invariant: a difference counts only if all twins show it, and if they equalled the original before the fault.
 Whatever differs between twins, or between a twin and a reference, is listed by `omissions`.
 """
@@ -21,11 +24,12 @@ from functools import cache
 from typing import Final
 
 from seatrial.checkers.answers import twin_rules
+from seatrial.checkers.answers.effects import is_loss
 from seatrial.checkers.answers.fields import IsExcused, field_of
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, listed, not_compared
-from seatrial.checkers.answers.log import ChangeOutcome, Declaration, Question, Reading, Responded, Retried, Twinned
-from seatrial.checkers.answers.objects import Objects
+from seatrial.checkers.answers.log import ChangeOutcome, Question, Reading, Responded, Retried, Twinned
 from seatrial.checkers.answers.originals import Original, original_of
+from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, FIELDS_MAX, Mismatch, Replies, TwinEvidence
 from seatrial.checkers.answers.sequences import Timing
 from seatrial.checkers.answers.timelines import MISSING, UNREADABLE, State, Timeline, without_key
@@ -44,17 +48,17 @@ class Twins:
         established: The signatures that have had the whole experiment.
     """
 
-    def __init__(
-        self, declared: Mapping[str, Declaration], habits: Mapping[str, Habits], objects: Objects, is_excused: IsExcused
-    ) -> None:
-        self._declared = declared
-        self._objects = objects
+    def __init__(self, pairs: Pairs, is_excused: IsExcused) -> None:
+        self._declared = pairs.settings.declared
+        self._objects = pairs.objects
+        self._queued = pairs.queued
+        self._late_effects = pairs.late_effects
         self._is_excused = is_excused
         self._varying: defaultdict[str, set[str]] = defaultdict(set)  # the paths that differ anyway, by operation
         self._skipping: set[str] = set()
         self._undecided: dict[Signature, str] = {}  # with a key
         self._was_cut_short = False
-        self.reads = {name: one for name, one in habits.items() if one.declared.has_key}
+        self.reads = {name: one for name, one in pairs.habits.items() if one.declared.has_key}
         self.timelines: dict[str, Timeline] = {}
         self.originals: dict[str, Original] = {}
         self._disputed: defaultdict[Question, set[str]] = defaultdict(set)
@@ -78,7 +82,10 @@ class Twins:
         if baseline is None or state is None or is_reported_as_lost or not self._can_repeat_changes(timeline):
             return None
         original = original_of(timeline, baseline, state, self._declared, has_crashed=objects.has_met_crash(key))
-        if original and objects.are_links_merely_slow:
+        if original is None:
+            return None
+        original.pending = {read: self._queued.pending(key, replies) for read, replies in baseline.replies.items()}
+        if objects.are_links_merely_slow:
             original.was_delayed = [one.step.timing for one in original.later_responses] == [Timing.DURING]
         return original
 
@@ -135,6 +142,14 @@ class Twins:
             for difference in found:
                 self._varying[difference.operation].update(set(difference.general_paths()) - {EXISTENCE})
 
+    def pending_mismatches(self) -> list[Mismatch]:
+        """Return the differences from twins that a queued change may explain, unless their signatures are known."""
+        new = (one for one in self.originals.values() if not one.is_reference and self._has_new_signature(one))
+        return [mismatch for original in new for mismatch in self._possible_purge(original)]
+
+    def _has_new_signature(self, original: Original) -> bool:
+        return any(one.signature not in self.established for one in self.mismatches(original))
+
     def conclude(self) -> list[Mismatch]:
         """End the experiment, and return the mismatches that count."""
         suspects = {one: self.mismatches(one) for one in self.originals.values() if not one.is_reference}
@@ -182,12 +197,27 @@ class Twins:
     # -- one original
 
     def is_credible(self, original: Original) -> bool:
-        """Return whether its twins were like it until the fault. A full store, for example, rejects their changes."""
+        """Return whether only the fault sets it apart from its twins. A full store, for one, rejects their changes."""
+        mismatches = self._possible_purge(original)
+        if mismatches and all(map(self._late_effects.is_explained_by_twin, mismatches)):
+            return False
         accepted = self._accepted_only_by(original)
         if accepted and not original.is_open_to_others(accepted):
             return False
         has_equal_length = len(original.twins[-1].key) == len(original.key)  # A size may include that of the key.
         return has_equal_length and not any(self.differences_before_fault(original))
+
+    def _possible_purge(self, original: Original) -> list[Mismatch]:
+        """Return how it differs from its youngest twin, if it has less and changes were pending at its baseline."""
+        if not (any(original.pending.values()) and self.differences(original)):
+            return []
+        mismatches = []
+        for difference in self._of_states(original, original.twins[-1].last_state, original.state):
+            if changes := original.pending.get(difference.operation):
+                since = original.baseline.replies[difference.operation].position
+                found = _mismatches(original, difference)
+                mismatches += (replace(one, since=since, pending={original.key: changes}) for one in found)
+        return mismatches if any(is_loss(one, self.reads[one.question.read]) for one in mismatches) else []
 
     def missing_partial_twins(self, original: Original) -> list[tuple[int, ...]]:
         """Return the changes to omit from each partial twin that it still needs."""

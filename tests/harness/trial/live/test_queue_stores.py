@@ -8,6 +8,7 @@ import os
 from dataclasses import replace
 
 import pytest
+from tests.harness.trial.live import generated_store
 from tests.harness.trial.live.generated_store import EPISODES, now, record_of
 from tests.harness.trial.live.http_store import Documents
 from tests.harness.trial.live.queue_store import QueueCase, QueueStore, verdict_of
@@ -218,6 +219,38 @@ def test_a_replayed_purge_that_is_slower_on_twins_leaves_the_log_of_a_sound_stor
 def test_a_purge_on_a_timer_is_tried_in_several_phases(seed):
     result, _ = outcome_of(QueueCase(work="ages", pace="ticks", work_s=5, row_age_s=1.2, objects=None, seed=seed))
     assert verdict_of(result) == "VALID"
+
+
+def test_a_slow_purge_may_reach_an_object_that_was_created_after_its_request(monkeypatch):
+    monkeypatch.setattr(generated_store, "EPISODES", 1)  # Only the calibration then sends a purge.
+    result, _ = outcome_of(QueueCase(work="ages", work_s=2.87, row_age_s=1, at_restart="keeps", objects=4, seed=13))
+    assert verdict_of(result) == "VALID"
+    assert any("differs from its twin" in one.text for one in result.not_tested)
+
+
+@pytest.mark.parametrize(
+    ("work", "resets", "kept", "verdict"),
+    [("", False, 0, "INVALID"), ("", True, 0, "INVALID"), ("ages", False, 0, "UNKNOWN"), ("ages", False, 2, "INVALID")],
+    ids=["it removes nothing", "it is only marked so", "it is too quick", "the damage is no loss"],
+)
+def test_a_purge_hides_no_difference_from_twins_that_it_does_not_explain(monkeypatch, work, resets, kept, verdict):
+    class DamagedByAdd(QueueStore):
+        """The first `add` to a list after a restart leaves `kept` copies of its earlier rows."""
+
+        recovered = frozenset()
+
+        def restart(self, episode):
+            self.recovered = frozenset(self.lists)
+
+        async def change(self, name, client, key, arguments):
+            if name == "add" and key in self.recovered:
+                self.recovered -= {key}
+                self.lists[key]["rows"] *= kept
+            return await super().change(name, client, key, arguments)
+
+    monkeypatch.setattr(generated_store, "EPISODES", 1)
+    case = QueueCase(work=work, work_s=0.01, resets=resets, objects=4, seed=13)
+    assert verdict_of(judge(record_of(DamagedByAdd(case)), Checks())) == verdict
 
 
 def test_a_replayed_purge_is_a_finding_if_the_read_declares_its_time():
