@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import compress, groupby, islice, zip_longest
+from itertools import compress, zip_longest
 from typing import Final, TypeAlias
 
 from seatrial.checkers.answers.actions import (
@@ -37,8 +37,6 @@ FIRST_PAUSE_S: Final = 0.1  # A quick change must be seen to be quicker than the
 LAST_PAUSE_S: Final = 10.0
 WAITS_MAX: Final = 4  # A twin that keeps changing is given up after so many times the longest wait for a stage.
 MIRRORS_MAX: Final = 3  # of each original. The effect of a purge that runs on a timer depends on its phase.
-BURST_NS: Final = 50_000_000  # A mirror gets the changes of each such interval without a pause.
-BURST_CHANGES_MAX: Final = 16  # After so many, it is checked whether the system has fallen behind.
 _Answers: TypeAlias = list[tuple[Question, str, list[str]]]  # the values at each path
 
 
@@ -255,21 +253,15 @@ class QueueTwins:
         return sorted(timeline, key=lambda one: one[0])
 
     def _send_at_intervals(self, timeline: Sequence[tuple[int, PlannedChange]]) -> Generator[Action, None, bool]:
-        """Send changes in bursts, and return whether all were sent. It gives up if the system falls far behind.
-
-        The changes of different objects overlap, but none overlaps one without a key.
-        """
-        declared, shift_ns = self._pairs.settings.declared, self._planner.now_ns() - timeline[0][0]
-        for _, group in groupby(timeline, lambda one: (one[0] // BURST_NS, declared[one[1].step.operation].has_key)):
-            while burst := list(islice(group, BURST_CHANGES_MAX)):
-                times_ns, changes = zip(*burst, strict=True)
-                remaining_s = (times_ns[0] + shift_ns - self._planner.now_ns()) / 1e9
-                if remaining_s < -self._patience_s:
-                    return False
-                if remaining_s > 0:
-                    yield Pause(remaining_s)
-                keys = dict.fromkeys(one.key for one in changes)
-                yield Send([[one for one in changes if one.key == key] for key in keys])
+        """Send changes one at a time, and return whether all were sent. It gives up if the system falls far behind."""
+        shift_ns = self._planner.now_ns() - timeline[0][0]
+        for time_ns, change in timeline:
+            remaining_s = (time_ns + shift_ns - self._planner.now_ns()) / 1e9
+            if remaining_s < -self._patience_s:
+                return False
+            if remaining_s > 0:
+                yield Pause(remaining_s)
+            yield Send([[change]])
         return True
 
     def _await_last_keyless(self, began_s: float) -> Iterator[Action]:
