@@ -280,6 +280,19 @@ def test_a_twin_is_read_just_before_its_request_is_as_old_as_the_original_s_at_t
     assert bool(experiment.log.comparison.pairs.late_effects.undecided) != is_slow
 
 
+def test_a_mirror_s_late_change_does_not_shorten_the_next_interval():
+    class SlowToCreate(Experiment):
+        def _perform(self, action, stage):
+            super()._perform(action, stage)
+            if self.of_mirrors and isinstance(action, actions.Send) and len(self.of_mirrors[-1]) == 1:
+                self.log.wait(0.5)
+
+    experiment = SlowToCreate("create add 2 compact", {"compact": 0.3}, age_s=2)
+    experiment.run()
+    _, (_, added_s, _), (_, purged_s, _) = experiment.of_mirrors[0]
+    assert purged_s - added_s == pytest.approx(2, abs=0.05)
+
+
 def test_later_mirrors_follow_at_growing_intervals():
     experiment = retention("create add compact", row_age_s=1.5, delay_s=0.3, age_s=2)
     first_s, second_s, third_s = (sent[0][1] for sent in experiment.of_mirrors)

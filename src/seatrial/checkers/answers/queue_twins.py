@@ -253,14 +253,19 @@ class QueueTwins:
         return sorted(timeline, key=lambda one: one[0])
 
     def _send_at_intervals(self, timeline: Sequence[tuple[int, PlannedChange]]) -> Generator[Action, None, bool]:
-        """Send changes one at a time, and return whether all were sent. It gives up if the system falls far behind."""
-        shift_ns = self._planner.now_ns() - timeline[0][0]
+        """Send changes one at a time, and return whether all were sent. It gives up if the system falls far behind.
+
+        A late change delays all further ones. A shorter interval would make its data too young for a purge.
+        """
+        shift_ns, delay_s = self._planner.now_ns() - timeline[0][0], 0.0
         for time_ns, change in timeline:
-            remaining_s = (time_ns + shift_ns - self._planner.now_ns()) / 1e9
-            if remaining_s < -self._patience_s:
-                return False
+            remaining_s = (time_ns + shift_ns) / 1e9 + delay_s - self._now_s()
             if remaining_s > 0:
                 yield Pause(remaining_s)
+            else:
+                delay_s -= remaining_s
+            if delay_s > self._patience_s:
+                return False
             yield Send([[change]])
         return True
 
