@@ -18,7 +18,7 @@ from seatrial.history import FaultEvent
 from seatrial.text.wording import plural
 
 _BECAUSE_OF_QUEUE: Final = (
-    "because no read had shown a change that was answered with 202; declare settles_within in the reads"
+    "because a change that was answered with 202 may still have been pending; declare settles_within in the reads"
 )
 
 
