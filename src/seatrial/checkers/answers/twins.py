@@ -211,7 +211,7 @@ class Twins:
         """Return how it differs from its youngest twin, if it has less and changes were pending at its baseline."""
         if not (any(original.pending.values()) and self.differences(original)):
             return []
-        mismatches = []
+        mismatches: list[Mismatch] = []
         for difference in self._of_states(original, original.twins[-1].last_state, original.state):
             if changes := original.pending.get(difference.operation):
                 since = original.baseline.replies[difference.operation].position
