@@ -271,13 +271,26 @@ def test_a_mirror_gets_its_changes_at_the_original_s_intervals_until_one_loses_a
 
 @pytest.mark.parametrize("changes", ["create add compact", "create add compact compact"])
 @pytest.mark.parametrize("age_s", [1.2, 1.3, 1.4, 1.7])
-@pytest.mark.parametrize(("margin_s", "is_slow"), [(-0.03, False), (0.03, True)])
-def test_a_twin_is_read_just_when_its_request_is_as_old_as_the_original_s_at_the_fault(
+@pytest.mark.parametrize(("margin_s", "is_slow"), [(-0.12, False), (-0.02, True), (0.02, True)])
+def test_a_twin_is_read_just_before_its_request_is_as_old_as_the_original_s_at_the_fault(
     changes, age_s, margin_s, is_slow
 ):
     experiment = retention(changes, row_age_s=age_s + 0.5, delay_s=age_s + margin_s, age_s=age_s)
     assert bool(experiment.of_mirrors) != is_slow
     assert bool(experiment.log.comparison.pairs.late_effects.undecided) != is_slow
+
+
+def test_a_mirror_s_late_change_does_not_shorten_the_next_interval():
+    class SlowToCreate(Experiment):
+        def _perform(self, action, stage):
+            super()._perform(action, stage)
+            if self.of_mirrors and isinstance(action, actions.Send) and len(self.of_mirrors[-1]) == 1:
+                self.log.wait(0.5)
+
+    experiment = SlowToCreate("create add 2 compact", {"compact": 0.3}, age_s=2)
+    experiment.run()
+    _, (_, added_s, _), (_, purged_s, _) = experiment.of_mirrors[0]
+    assert purged_s - added_s == pytest.approx(2, abs=0.05)
 
 
 def test_later_mirrors_follow_at_growing_intervals():

@@ -16,7 +16,7 @@ either, so it looks at what they do without a fault. A change is *pending* until
 A compaction that no read shows therefore explains nothing. An object whose loss is explained does not count as
 compared. A loss is undecided if the twin never had what was lost, or expired before it had had 25 s.
 
-A change without a key explains a loss only if it is slow, or has done the same to a *mirror* (`purges`).
+A change without a key explains a loss only if it may be slow, or has done the same to a *mirror* (`purges`).
 
 A read without a key must keep naming an object with a pending change, unless it does not name the twin. The object's
 entry, and any total, are not compared.
@@ -50,7 +50,7 @@ from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import Change, Declaration, Question, Twinned
 from seatrial.checkers.answers.objects import Objects
-from seatrial.checkers.answers.purges import KeylessLoss, Purges, TwinReading
+from seatrial.checkers.answers.purges import JITTER_NS, KeylessLoss, Purges, TwinReading
 from seatrial.checkers.answers.queued import QUEUE_WAIT_S_MAX, QueuedChanges
 from seatrial.checkers.answers.rules import Mismatch, Replies
 from seatrial.checkers.answers.written import marks_of, start_of
@@ -168,11 +168,16 @@ class LateEffects:
         """Return whether the changes that were pending at its earlier answer may have caused a mismatch."""
         if not mismatch.pending:
             return False
-        if not self.lacks_twin(mismatch):
-            experiment = self._ended[_baseline_of(mismatch)]
-            if mismatch.question not in experiment.unexplained and self._allows(experiment, mismatch):
-                return True
-        return all(self._have_had_effects(key, changes, mismatch) for key, changes in mismatch.pending.items())
+        return self.is_explained_by_twin(mismatch) or all(
+            self._have_had_effects(key, changes, mismatch) for key, changes in mismatch.pending.items()
+        )
+
+    def is_explained_by_twin(self, mismatch: Mismatch) -> bool:
+        """Return whether an ended experiment has shown that the pending changes of a mismatch may have caused it."""
+        if self.lacks_twin(mismatch):
+            return False
+        experiment = self._ended[_baseline_of(mismatch)]
+        return mismatch.question not in experiment.unexplained and self._allows(experiment, mismatch)
 
     def _have_had_effects(self, key: str, changes: Sequence[Change], mismatch: Mismatch) -> bool:
         """Return whether these operations have done the same to other objects. A deletion explains any loss."""
@@ -322,7 +327,7 @@ class LateEffects:
         return is_loss(mismatch, self._habits[mismatch.question.read]) and self.is_like_twins(mismatch)
 
     def losses_after_past_changes(self, mismatches: Iterable[Mismatch]) -> list[KeylessLoss]:
-        """Return the losses whose change without a key was slow on no twin, and has not caused them in a mirror."""
+        """Return the losses whose change without a key was quick on every twin, and has not caused them in a mirror."""
         experiment = self._current
         losses: list[KeylessLoss] = []
         for mismatch in filter(self._is_allowed_loss, mismatches):
@@ -333,7 +338,7 @@ class LateEffects:
         return [
             loss
             for loss in losses
-            if longest_ns[loss.change.operation] < loss.until_fault_ns
+            if longest_ns[loss.change.operation] + JITTER_NS < loss.until_fault_ns
             and not any(self._purges.is_mirrored(loss, one) for one in experiment.readings_of_mirrors(loss.question))
         ]
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import compress, groupby, islice, zip_longest
+from itertools import compress, zip_longest
 from typing import Final, TypeAlias
 
 from seatrial.checkers.answers.actions import (
@@ -26,7 +26,7 @@ from seatrial.checkers.answers.actions import (
 from seatrial.checkers.answers.late_effects import LATENESS_NS
 from seatrial.checkers.answers.log import Change, Question, SurveyKind, Twinned, TwinPurpose, TwinsEnded
 from seatrial.checkers.answers.planner import Planner
-from seatrial.checkers.answers.purges import KeylessLoss
+from seatrial.checkers.answers.purges import JITTER_NS, KeylessLoss
 from seatrial.checkers.answers.queued import QUEUE_WAIT_S_MAX, QUEUE_WAIT_S_MIN
 from seatrial.checkers.answers.rules import Mismatch
 from seatrial.checkers.answers.sequences import Step
@@ -37,8 +37,6 @@ FIRST_PAUSE_S: Final = 0.1  # A quick change must be seen to be quicker than the
 LAST_PAUSE_S: Final = 10.0
 WAITS_MAX: Final = 4  # A twin that keeps changing is given up after so many times the longest wait for a stage.
 MIRRORS_MAX: Final = 3  # of each original. The effect of a purge that runs on a timer depends on its phase.
-BURST_NS: Final = 50_000_000  # A mirror gets the changes of each such interval without a pause.
-BURST_CHANGES_MAX: Final = 16  # After so many, it is checked whether the system has fallen behind.
 _Answers: TypeAlias = list[tuple[Question, str, list[str]]]  # the values at each path
 
 
@@ -162,13 +160,13 @@ class QueueTwins:
             yield Pause(max(until_fault_s if 0 < until_fault_s < pause_s + FIRST_PAUSE_S else pause_s, FIRST_PAUSE_S))
 
     def _until_fault_s(self) -> float:
-        """Return how soon the twins' last change without a key is as old as the originals' was at the fault.
+        """Return how soon the twins' last change without a key is almost as old as the originals' was at the fault.
 
-        Only a reading at that time can show that a change is slow, if it is barely so.
+        A later reading cannot show that a change is past. This one may itself take `JITTER_NS`.
         """
         fault_ns = max(self._pairs.queued.next_fault_ns(one.since) for one in self._mismatches)
         original_ns = max((one.time_ns for one in self._pending_keyless()), default=fault_ns)
-        return (self._last_keyless_ns() + fault_ns - original_ns) / 1e9 - self._now_s()
+        return (self._last_keyless_ns() + fault_ns - original_ns - 2 * JITTER_NS) / 1e9 - self._now_s()
 
     def _last_keyless_ns(self) -> int:
         """Return the time of the last change without a key that the twins have met, or 0."""
@@ -255,21 +253,20 @@ class QueueTwins:
         return sorted(timeline, key=lambda one: one[0])
 
     def _send_at_intervals(self, timeline: Sequence[tuple[int, PlannedChange]]) -> Generator[Action, None, bool]:
-        """Send changes in bursts, and return whether all were sent. It gives up if the system falls far behind.
+        """Send changes one at a time, and return whether all were sent. It gives up if the system falls far behind.
 
-        The changes of different objects overlap, but none overlaps one without a key.
+        A late change delays all further ones. A shorter interval would make its data too young for a purge.
         """
-        declared, shift_ns = self._pairs.settings.declared, self._planner.now_ns() - timeline[0][0]
-        for _, group in groupby(timeline, lambda one: (one[0] // BURST_NS, declared[one[1].step.operation].has_key)):
-            while burst := list(islice(group, BURST_CHANGES_MAX)):
-                times_ns, changes = zip(*burst, strict=True)
-                remaining_s = (times_ns[0] + shift_ns - self._planner.now_ns()) / 1e9
-                if remaining_s < -self._patience_s:
-                    return False
-                if remaining_s > 0:
-                    yield Pause(remaining_s)
-                keys = dict.fromkeys(one.key for one in changes)
-                yield Send([[one for one in changes if one.key == key] for key in keys])
+        shift_ns, delay_s = self._planner.now_ns() - timeline[0][0], 0.0
+        for time_ns, change in timeline:
+            remaining_s = (time_ns + shift_ns) / 1e9 + delay_s - self._now_s()
+            if remaining_s > 0:
+                yield Pause(remaining_s)
+            else:
+                delay_s -= remaining_s
+            if delay_s > self._patience_s:
+                return False
+            yield Send([[change]])
         return True
 
     def _await_last_keyless(self, began_s: float) -> Iterator[Action]:
