@@ -28,9 +28,8 @@ from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.queued import QueuedChanges
 from seatrial.checkers.answers.rules import Mismatch, Replies
 
-JITTER_NS: Final = (
-    50_000_000  # Two requests may differ by this much in their time, and a fault is logged a little late.
-)
+# Two requests may differ by this much in their time, and a fault is logged a little late.
+JITTER_NS: Final = 50_000_000
 
 
 class TwinReading(NamedTuple):
