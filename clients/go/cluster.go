@@ -212,6 +212,7 @@ func (c *instance) verify(ctx context.Context, failure string) (checked check, e
 	const steps = 10 // Each has the time limit.
 	body := object{"failure": failure, "blames_system": false, timeoutField: c.timeout.Seconds()}
 	body["own_client"] = c.hasOwnClient.Load()
+	body["shows_notices"] = true
 	err = c.send(ctx, steps*c.timeout, http.MethodPost, "/verify", body, &checked)
 	announceOnce(checked.Notices)
 	return checked, err

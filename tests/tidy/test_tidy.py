@@ -68,7 +68,7 @@ MAY_IMPORT = {
     "harness.environments.exact": "harness.cluster harness.environments.local harness.drivers.packages "
     "harness.drivers.registry harness.environments.spawn harness.drivers harness.workloads.lean_http "
     "engine",
-    "harness.environments.local": "harness.output.assertion_files harness.cluster harness.proxy "
+    "harness.environments.local": "engine.blocks.marks harness.output.assertion_files harness.cluster harness.proxy "
     "harness.output.rundir harness.environments.containers harness.environments.local.subreaper harness.drivers",
     "harness.environments.local.subreaper": "",
     "harness.environments.registry": "engine harness.cluster harness.drivers.registry harness.environments",

@@ -84,6 +84,7 @@ impl FinalCheck {
             "blames_system": false,
             "keep": keep,
             "own_client": self.handle.shared.has_own_client.load(Ordering::Relaxed),
+            "shows_notices": true,
             "timeout_s": timeout.as_secs_f64(),
         });
         let verdict: Verdict =

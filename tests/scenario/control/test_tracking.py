@@ -128,13 +128,15 @@ def replay_line(control):
 
 def assert_untracked(control, reason, *, restarts=0):
     """Check that both kinds of power failure give the reason, and that the run passes."""
-    assert len(post(control, "/verify")["notices"]) == restarts
+    verdict = post(control, "/verify")
+    assert len(verdict["notices"]) == restarts and set(verdict["notices"]) <= set(verdict["warnings"])
     error = control.post("/nodes/power-failure", json={"nodes": [1]}).json()
     assert error["code"] == "not-supported" and reason in error["error"]
     post(control, "/faults", fault="power-failure", target=[1], settings={"written_back_s": 0})
-    verdict = post(control, "/verify")
+    verdict = post(control, "/verify", shows_notices=True)
     assert verdict["validity"] == "VALID", verdict["summary"]
     [notice] = verdict["notices"][restarts:]
+    assert notice not in verdict["warnings"]
     assert "could not lose earlier writes" in notice and reason in notice
 
 
@@ -196,6 +198,24 @@ def test_other_faults_work_on_a_node_with_a_guard(tmp_path, fault):
         post(control, "/kv/put", key="x", value="2")
         verdict = post(control, "/verify")
         assert verdict["validity"] == "VALID" and verdict["notices"] == [], verdict["summary"]
+
+
+@starts_without_filter
+def test_a_graceful_stop_fails_no_write(tmp_path):
+    writes_until_stopped = f"""
+        sigaction(SIGTERM, &(struct sigaction){{.sa_handler = tick}}, 0);
+        for (int child = 0; child < 4; child++) if (!fork()) {{
+            for (int file = open("/dev/null", O_WRONLY); !ticks;)
+                if (write(file, "x", 1) != 1) mkdir({json.dumps(str(tmp_path / "failed"))}, 0755);
+            _exit(0);
+        }}
+        signal(SIGTERM, SIG_DFL);
+    """
+    with up(raft_with_timer(tmp_path, writes_until_stopped, before="    load();"), tmp_path, "--nodes", "1") as control:
+        for _ in range(5):
+            post(control, "/nodes/terminate", nodes=[1])
+            post(control, "/nodes/start", nodes=[1])
+        assert not (tmp_path / "failed").exists()
 
 
 @starts_without_filter

@@ -170,6 +170,7 @@ class VerifyRequest(Wait):
     blames_system: bool = True
     keep: bool = False
     own_client: bool = True
+    shows_notices: bool = False
 
 
 class ControlApi:

@@ -91,6 +91,7 @@ class Verification:
         blames_system: bool,
         keep: bool,
         own_client: bool,
+        shows_notices: bool,
         doubts: Sequence[str] = (),
     ) -> dict[str, Any]:
         """Heal the cluster, check it, and return the verdict with a summary and warnings.
@@ -102,6 +103,7 @@ class Verification:
             blames_system: Whether that failure makes the verdict INVALID. Otherwise it only prevents VALID.
             keep: Whether to write a report even if the verdict is VALID. It replaces the test's last such report.
             own_client: Whether the test may have changed keys with its own client.
+            shows_notices: Whether the caller reads `notices`. Otherwise they are also among the warnings.
             doubts: Further reasons why the verdict cannot be VALID.
         """
         async with self._lock:
@@ -115,13 +117,15 @@ class Verification:
             verdicts = [of_test(failure), *of_cluster] if failure else of_cluster
             validity = merge(verdicts)
             warnings = [*self._traffics.take_warnings(0), *remarks.warnings, *self._keys.warnings()]
+            notices = list(dict.fromkeys([*self._faults.notices, *self._topics.notices()]))
+            warnings += [] if shows_notices else notices
             all_warnings = list(dict.fromkeys([*self._cluster.start_notes, *warnings]))
             result = {
                 "validity": validity.name,
                 "summary": self._summary(verdicts, own_client=own_client),
                 "findings": self._summary(of_cluster, own_client=own_client),
                 "warnings": all_warnings,
-                "notices": list(dict.fromkeys([*self._faults.notices, *self._topics.notices()])),
+                "notices": notices,
                 "run_directory": None,
                 "report": None,
             }

@@ -95,12 +95,68 @@ def test_only_a_harmful_handler_gets_a_guard(tmp_path, statements, signals, is_t
     asyncio.run(run())
 
 
+def test_a_handler_for_sigterm_gets_its_guard_only_when_that_is_sent(tmp_path):
+    async def run():
+        async with opened(tmp_path) as bench:
+            node = await started(bench, "signal.signal(signal.SIGTERM, print)")
+            await bench.disks.ask(1, "guard_against", signal=signal.SIGQUIT, processes=[node.pid])
+            assert not tracer_of(node.pid)
+            await bench.disks.ask(1, "guard_against", signal=signal.SIGTERM, processes=[node.pid])
+            assert tracer_of(node.pid)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(("sent", "result"), [("SIGWINCH", 1), ("SIGPIPE", 1), ("SIGUSR1", -1)])
+def test_only_a_signal_with_a_handler_interrupts_a_wait(tmp_path, sent, result):
+    statements = f"""
+import ctypes, select
+{CATCHES}
+reader, writer = os.pipe()
+epoll = select.epoll()
+epoll.register(reader)
+if not os.fork():
+    while not open(f"/proc/{{os.getppid()}}/syscall").read().startswith("232 "):
+        time.sleep(0.001)
+    os.kill(os.getppid(), signal.{sent})
+    while "ShdPnd:\\t0000000000000000" not in open(f"/proc/{{os.getppid()}}/status").read():
+        time.sleep(0.001)
+    os.write(writer, b"x")
+    os._exit(0)
+os.mkdir(str(ctypes.CDLL(None).epoll_wait(epoll.fileno(), ctypes.create_string_buffer(12), 1, -1)))
+"""
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            await started(bench, statements)
+            assert (bench.data / str(result)).exists()
+
+    asyncio.run(run())
+
+
+def test_a_program_with_a_leak_check_gets_no_guard(tmp_path):
+    source = (
+        "#include <signal.h>\nvoid f(int n) {}\nint main() { sigaction(10, &(struct sigaction){.sa_handler = f}, 0); }"
+    )
+    command = ["cc", "-fsanitize=address", "-xc", "-", "-o", str(tmp_path / "program")]
+    if subprocess.run(command, input=source, text=True, timeout=120).returncode:
+        pytest.skip("the compiler has no AddressSanitizer")
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            node = start(bench, [str(tmp_path / "program")])
+            assert await asyncio.wait_for(node.wait(), 60) == 0, node.log_tail()
+
+    asyncio.run(run())
+
+
 def test_a_guard_makes_way_for_another_tracer_and_ends_with_its_process(tmp_path):
     async def run():
         async with opened(tmp_path) as bench:
             node = await started(bench, CATCHES)
             async with bench.disks.unguarded(1, [node.pid]):
                 assert with_tracee(node.pid, lambda tracee: tracee.call(GETPID)) == node.pid
+                await until(lambda: psutil.Process(node.pid).status() == psutil.STATUS_STOPPED)
             guard = psutil.Process(tracer_of(node.pid))
             os.kill(node.pid, signal.SIGTERM)
             assert await asyncio.wait_for(node.wait(), 60) == -signal.SIGTERM

@@ -145,6 +145,11 @@ class LocalMachines(Machines):
             return False
         return reports_error_of_filter(exited, self.disk_calls().last_interruption(exited.node))
 
+    async def prepare_signal(self, node: int, number: int) -> None:
+        """Keep a signal that the harness is about to send from failing a filtered call of a node."""
+        if self._is_guarded and self.exposures[node].starts_filtered:
+            await self.disk_calls().ask(node, "guard_against", signal=number, processes=family(self._pid(node)))
+
     def end_tracking(self) -> None:
         """Stop tracking writes from the nodes' start. A running node keeps the filter until it exits."""
         self._needs.discard("power")

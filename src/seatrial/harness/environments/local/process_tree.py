@@ -6,8 +6,9 @@ import asyncio
 import os
 import signal
 import threading
+import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import PurePath
 
@@ -16,6 +17,7 @@ from seatrial.harness.environments.local.subreaper import descendants, list_proc
 from seatrial.lifetimes.cancellation import run_shielded
 
 AGAIN_S = 0.05
+STOP_S = 2.0
 STATES = {"R": "running", "S": "sleeping", "D": "disk-sleep", "T": "stopped", "t": "stopped"}  # "t" if traced
 PF_EXITING, PF_FORKNOEXEC = 0x4, 0x40
 COMM_BYTES = 15
@@ -141,7 +143,26 @@ def briefly_stopped(pid: int) -> Iterator[None]:
     finally:
         with _pausing:
             if pid not in _paused:
-                os.kill(pid, signal.SIGCONT)
+                send([pid], signal.SIGCONT)
+
+
+def has_stopped(pid: int) -> bool:
+    """Return whether no thread of a process is left that has not stopped."""
+    stats = filter(None, (read_proc(f"{pid}/task/{thread}/stat") for thread in list_proc(f"{pid}/task")))
+    return all(stat.rpartition(b")")[2].split()[0] in b"TtZX" for stat in stats)
+
+
+@asynccontextmanager
+async def all_stopped(pids: Collection[int]) -> AsyncIterator[None]:
+    """Keep the processes `briefly_stopped` during the block. A slow disk can keep a thread from stopping."""
+    with ExitStack() as stack:
+        for pid in pids:
+            with suppress(ProcessLookupError):
+                stack.enter_context(briefly_stopped(pid))
+        deadline = time.monotonic() + STOP_S
+        while not all(map(has_stopped, pids)) and time.monotonic() < deadline:
+            await asyncio.sleep(0.001)
+        yield
 
 
 @asynccontextmanager

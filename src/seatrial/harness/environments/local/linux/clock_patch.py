@@ -31,7 +31,7 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.linux import deadlines
 from seatrial.harness.environments.local.linux.host import unsupported_host
 from seatrial.harness.environments.local.linux.vdso import NO_ROOM, image, mapped, symbols, unused
-from seatrial.harness.environments.local.process_tree import briefly_stopped, family, kept_up
+from seatrial.harness.environments.local.process_tree import briefly_stopped, family, has_stopped, kept_up
 from seatrial.harness.environments.local.subreaper import list_proc, read_proc
 from seatrial.lifetimes.cancellation import run_shielded
 
@@ -150,10 +150,10 @@ class ClockPatch:
         """
         with _LOCKS[self.pid % len(_LOCKS)], briefly_stopped(self.pid):
             for _ in range(1000):  # on a busy host, each thread must first be scheduled
-                if self._is_stopped():
+                if has_stopped(self.pid):
                     break
                 time.sleep(0.0002)
-            if not self._is_stopped() or self._is_inside_a_jump():
+            if not has_stopped(self.pid) or self._is_inside_a_jump():
                 return False
             with Path(f"/proc/{self.pid}/mem").open("r+b", buffering=0) as memory:
                 for at, content in changes.items():
@@ -161,16 +161,9 @@ class ClockPatch:
                     memory.write(content)
             return True
 
-    def _threads(self, file: str) -> list[bytes]:
-        """Return the content of a file in /proc for each thread that has not exited."""
-        threads = list_proc(f"{self.pid}/task")
-        return [content for thread in threads if (content := read_proc(f"{self.pid}/task/{thread}/{file}"))]
-
-    def _is_stopped(self) -> bool:
-        return all(line.rpartition(b")")[2].split()[0] in (b"T", b"t") for line in self._threads("stat"))
-
     def _is_inside_a_jump(self) -> bool:
-        places = [int(line.split()[-1], 16) - self._start for line in self._threads("syscall") if line != b"running\n"]
+        lines = (read_proc(f"{self.pid}/task/{thread}/syscall") for thread in list_proc(f"{self.pid}/task"))
+        places = [int(line.split()[-1], 16) - self._start for line in lines if line not in (b"", b"running\n")]
         return any(at < place < at + JUMP_BYTES for at in _functions().values() for place in places)
 
 

@@ -29,7 +29,7 @@ from seatrial.harness.environments.local.linux.vdso import image, mapped, unused
 T = TypeVar("T")
 
 SEIZE, INTERRUPT, SYSCALL, DETACH, GET_REGISTERS, SET_REGISTERS, SET_MASK = 0x4206, 0x4207, 24, 17, 12, 13, 0x420B
-GET_MASK, MARK_CALLS = 0x420A, 1
+CONTINUE, GET_MASK, MARK_CALLS = 7, 0x420A, 1
 AT_A_CALL: Final = signal.SIGTRAP | 0x80
 REGISTERS_BYTES = 27 * 8
 RAX, RDX, RSI, RDI, R10, R8, R9, ORIG_RAX, RIP = (8 * place for place in (10, 12, 13, 14, 7, 9, 8, 15, 16))
@@ -88,7 +88,9 @@ class Tracee:
         self._mask = ctypes.c_uint64()
         _trace(SEIZE, pid, 0, MARK_CALLS)
         _trace(INTERRUPT, pid)
-        _stopped(pid)
+        while (reason := _stopped(pid)) < signal.NSIG:  # It has stopped to receive this signal, which must not be lost.
+            _trace(INTERRUPT, pid)
+            _trace(CONTINUE, pid, 0, reason)
         _trace(GET_REGISTERS, pid, 0, ctypes.addressof(self._registers))
         _trace(GET_MASK, pid, 8, ctypes.addressof(self._mask))
         # Block all signals, so that they stay pending until the thread is detached.

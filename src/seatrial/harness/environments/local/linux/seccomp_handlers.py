@@ -3,7 +3,7 @@
 A handler is *harmful* if it could make a filtered call fail with EINTR (see `signal_guard`). The supervisor imports
 this module, so it uses only the standard library.
 
-Invariant: a process has its guard before its call of `rt_sigaction` continues, unless the node `is_exposed`.
+Invariant: a process has its guard before such a handler can run, unless the node `is_exposed`.
 """
 
 from __future__ import annotations
@@ -14,16 +14,18 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from seatrial.engine.blocks.marks import has_any_mark
 from seatrial.harness.environments.local.linux.seccomp_calls import REJECTIONS, Call, status_field
 from seatrial.harness.environments.local.linux.signal_guard import fork_guard
 
 SA_RESTART: Final = 0x10000000
-# The signals in the first set are raised by a thread's own instructions. Those in the second are sent only to end a
-# process.
-HARMLESS_SIGNALS: Final = frozenset(
+# A thread's own instructions raise these signals, so they interrupt no call.
+SYNCHRONOUS_SIGNALS: Final = frozenset(
     {signal.SIGILL, signal.SIGTRAP, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGSEGV, signal.SIGSYS}
-    | {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}
 )
+# Most programs catch one of these. They are sent only to end a process, so it gets its guard only then.
+ENDING_SIGNALS: Final = frozenset({signal.SIGINT, signal.SIGQUIT, signal.SIGTERM})
+LEAK_CHECK_MARKS: Final = (b"__asan_init", b"__lsan_init")  # LeakSanitizer fails in a process that is traced.
 SHELLS: Final = frozenset({"sh", "ash", "dash", "bash", "ksh", "mksh", "zsh", "busybox"})  # They retry after EINTR.
 # The signals that a runtime always catches without SA_RESTART, and that cannot fail a write, by its program's name.
 # Node.js gets its signal only from a debugger. The JVM sends its own only to a thread whose channel has been closed.
@@ -34,7 +36,7 @@ class HarmfulHandlers:
     """The harmful handlers of one node's processes, and their guards."""
 
     def __init__(self) -> None:
-        self._installed: set[tuple[int, int]] = set()  # each process with a signal
+        self._installed: dict[int, set[int]] = {}  # the processes that have installed one, by signal
         self._guards: set[int] = set()
         self._has_guard_failed = False
         self._suspensions = 0
@@ -43,33 +45,45 @@ class HarmfulHandlers:
     def restart(self) -> None:
         """Forget the processes of a node that starts again."""
         self._end_guards()
-        self._installed, self._unguarded, self._has_guard_failed = set(), set(), False
+        self._installed, self._unguarded, self._has_guard_failed = {}, set(), False
 
     def add(self, call: Call) -> None:
         """Note a call of `rt_sigaction` that is about to continue."""
+        number = call.arguments[0] & 0xFFFFFFFF
         try:
-            pid, number = int(status_field(call.thread, "Tgid")), call.arguments[0] & 0xFFFFFFFF
             if _installs_harmful_handler(call, number):
-                self._installed.add((pid, number))
-                self._guard(pid)
-            else:
-                self._installed.discard((pid, number))
+                pid = int(status_field(call.thread, "Tgid"))
+                self._installed.setdefault(number, set()).add(pid)
+                if number not in ENDING_SIGNALS:
+                    self._guard(pid)
+            elif number in self._installed:
+                self._installed[number].discard(int(status_field(call.thread, "Tgid")))
         except OSError as error:
             self._has_guard_failed |= error.errno not in REJECTIONS
 
     def signals(self) -> list[int]:
-        """Return the signals that a running process catches with a harmful handler."""
-        return sorted({number for pid, number in self._installed if _field_of(pid, "SigCgt", 16) >> (number - 1) & 1})
+        """Return the signals that a running process catches with a harmful handler, except the `ENDING_SIGNALS`."""
+        caught = {number for number, pids in self._installed.items() if any(_catches(pid, number) for pid in pids)}
+        return sorted(caught - ENDING_SIGNALS)
+
+    def guard_against(self, number: int, processes: Iterable[int]) -> None:
+        """Prepare these processes for a signal. Any that catches it may have inherited a harmful handler."""
+        for pid in processes:
+            if number in self._installed and _catches(pid, number):
+                self._guard(pid)
 
     def is_exposed(self) -> bool:
         """Return whether a process may have a harmful handler but no guard, as when the host forbids tracing it."""
         self._reap_guards()
         return self._has_guard_failed or bool(self._unguarded)
 
+    def guarded(self, processes: Iterable[int]) -> list[int]:
+        return list(filter(self._is_guarded, processes))
+
     def suspend(self, processes: Iterable[int]) -> None:
         """End the guards of these processes until `resume`, because a process can have only one tracer."""
         self._suspensions += 1
-        self._unguarded.update(filter(self._is_guarded, processes))
+        self._unguarded.update(self.guarded(processes))
         self._end_guards()
 
     def resume(self) -> None:
@@ -82,8 +96,8 @@ class HarmfulHandlers:
         self._reap_guards()
         if self._suspensions:
             self._unguarded.add(pid)
-        elif not (self._has_guard_failed or self._is_guarded(pid)):
-            if guard := fork_guard(pid):
+        elif not self._is_guarded(pid):
+            if not _has_leak_check(pid) and (guard := fork_guard(pid)):
                 self._guards.add(guard)
             else:
                 self._has_guard_failed = True
@@ -101,18 +115,29 @@ class HarmfulHandlers:
     def _end_guards(self) -> None:
         while self._guards:
             guard = self._guards.pop()
-            os.kill(guard, signal.SIGKILL)
+            os.kill(guard, signal.SIGTERM)
             os.waitpid(guard, 0)
 
 
 def _installs_harmful_handler(call: Call, number: int) -> bool:
-    if number in HARMLESS_SIGNALS or not 0 < number < signal.NSIG:
+    if number in SYNCHRONOUS_SIGNALS or not 0 < number < signal.NSIG:
         return False
     handler, flags = call.signal_action()
     if handler in (signal.SIG_DFL, signal.SIG_IGN) or flags & SA_RESTART:
         return False
     program = Path(f"/proc/{call.thread}/exe").readlink().name
     return program not in SHELLS and number not in RUNTIME_SIGNALS.get(program, ())
+
+
+def _has_leak_check(pid: int) -> bool:
+    try:
+        return has_any_mark(Path(f"/proc/{pid}/exe"), LEAK_CHECK_MARKS)
+    except (OSError, ValueError):  # It has exited, or its program cannot be read.
+        return False
+
+
+def _catches(pid: int, number: int) -> bool:
+    return bool(_field_of(pid, "SigCgt", 16) >> (number - 1) & 1)
 
 
 def _field_of(pid: int, name: str, base: int = 10) -> int:

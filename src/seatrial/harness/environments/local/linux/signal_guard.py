@@ -4,12 +4,14 @@ Until the seccomp supervisor has received a call, Linux lets a signal interrupt 
 call then fails without having run. A *guard* is a process that sees each signal before the handler does, and tells
 Linux to repeat such a call afterwards. It follows the threads and forks of its process until they run another program.
 
-Invariant: a call that would have waited without the filter, such as a write to a full pipe, still fails with EINTR.
+Invariant: a call that would have waited without the filter, such as a write to a full pipe, still fails with EINTR. A
+guard ends on SIGTERM, and passes on every signal that it has taken before it does.
 """
 
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import signal
 import struct
@@ -32,6 +34,10 @@ REGISTERS: Final = struct.Struct("<56x3Qq8x3Qq88x")
 RESULT_OFFSET: Final = 80  # that of rax
 ERESTARTSYS: Final = 512  # Linux repeats the call unless a handler without SA_RESTART runs.
 ERESTARTNOINTR: Final = 513  # Linux always repeats the call.
+ERESTARTNOHAND: Final = 514  # Linux repeats the call unless any handler runs.
+CLOSE: Final = 3  # This call has taken effect even if it fails with EINTR.
+STOPPING: Final = frozenset({signal.SIGSTOP, signal.SIGCONT})  # A pause interrupts the waits of any process.
+WAKING: Final = frozenset({signal.SIGCHLD, signal.SIGTERM})
 FILTERED: Final = frozenset(FOR_GUARDING.values())
 
 
@@ -55,15 +61,27 @@ def _run(pid: int, parent: int, ready: int) -> NoReturn:
         # The supervisor's listeners and files must close when it closes them.
         os.closerange(3, ready)
         os.closerange(ready + 1, max(_numbers_in("/proc/self/fd")) + 1)
+        signal.pthread_sigmask(signal.SIG_BLOCK, WAKING)
         _seize(pid)
         os.write(ready, b"+")
         with suppress(ChildProcessError):  # No thread is left.
-            while True:
-                _resume(*os.waitpid(-1, ALL_THREADS))
+            _serve()
         os._exit(0)
     except BaseException:  # A fork must never return into the supervisor's loop.
         traceback.print_exc()
         os._exit(1)
+
+
+def _serve() -> None:
+    is_ending = False
+    while True:
+        thread, status = os.waitpid(-1, ALL_THREADS | os.WNOHANG)
+        if thread:
+            _resume(thread, status)
+        elif is_ending:
+            return
+        else:
+            is_ending = signal.sigwait(WAKING) == signal.SIGTERM
 
 
 def _numbers_in(directory: str) -> set[int]:
@@ -104,18 +122,21 @@ def _resume(thread: int, status: int) -> None:
         elif event:
             call_libc("ptrace", CONTINUE, thread, 0, 0)
         else:
-            if _was_interrupted_in_filter(thread):
-                call_libc("ptrace", POKE_REGISTER, thread, RESULT_OFFSET, -ERESTARTNOINTR)
+            _undo_interruption(thread, number)
             call_libc("ptrace", CONTINUE, thread, 0, number)
 
 
-def _was_interrupted_in_filter(thread: int) -> bool:
+def _undo_interruption(thread: int, received: int) -> None:
+    """Have a thread repeat its call if a signal has interrupted it only because of the filter or the guard."""
     registers = ctypes.create_string_buffer(REGISTERS.size)
     call_libc("ptrace", GET_REGISTERS, thread, 0, registers)
     fourth, sixth, fifth, result, third, second, first, number = REGISTERS.unpack(registers.raw)
-    if result != -ERESTARTSYS or number not in FILTERED:
-        return False
-    return not Call(thread, number, [first, second, third, fourth, fifth, sixth], _open_memory).would_wait()
+    if result == -ERESTARTSYS and number in FILTERED:
+        if not Call(thread, number, [first, second, third, fourth, fifth, sixth], _open_memory).would_wait():
+            call_libc("ptrace", POKE_REGISTER, thread, RESULT_OFFSET, -ERESTARTNOINTR)
+    elif result == -errno.EINTR and number >= 0 and number != CLOSE and received not in STOPPING:
+        # An ignored signal wakes only a traced thread. The timeout of a repeated wait begins again.
+        call_libc("ptrace", POKE_REGISTER, thread, RESULT_OFFSET, -ERESTARTNOHAND)
 
 
 def _open_memory(thread: int) -> int:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import mmap
+import signal
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from seatrial.harness.environments.local.linux.ptrace import Tracee, with_tracee
 from seatrial.harness.environments.local.linux.seccomp_calls import HANDLER_AND_FLAGS
-from seatrial.harness.environments.local.linux.seccomp_handlers import HARMLESS_SIGNALS, SA_RESTART
+from seatrial.harness.environments.local.linux.seccomp_handlers import ENDING_SIGNALS, SA_RESTART, SYNCHRONOUS_SIGNALS
 from seatrial.harness.environments.local.subreaper import read_proc
 
 MMAP, MUNMAP, RT_SIGACTION = 9, 11, 13
+IGNORED: Final = SYNCHRONOUS_SIGNALS | ENDING_SIGNALS | {signal.SIGHUP}  # No fault sends one to a node that goes on.
 
 
 def interrupting_signals(pids: Iterable[int]) -> set[int]:
@@ -23,7 +26,7 @@ def interrupting_signals(pids: Iterable[int]) -> set[int]:
     found: set[int] = set()
     for pid in pids:
         mask = int((read_proc(f"{pid}/status").partition(b"SigCgt:")[2].split() or [b"0"])[0], 16)
-        caught = {number for number in range(1, 65) if mask >> (number - 1) & 1} - HARMLESS_SIGNALS - found
+        caught = {number for number in range(1, 65) if mask >> (number - 1) & 1} - IGNORED - found
         try:
             found |= with_tracee(pid, partial(_without_restart, caught)) if caught else set()
         except (ProcessLookupError, FileNotFoundError):
