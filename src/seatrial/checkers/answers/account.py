@@ -86,6 +86,7 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
         yield from map(
             _not_decided_by_queue_twin, sorted({one.read for one in comparison.pairs.late_effects.undecided})
         )
+        yield from map(_not_decided_by_twins, comparison.twins.possibly_purged[:1])
     if must_decide and ANSWER_CHANGED not in allowed:
         yield from (one.text for one in _undecided_expiries(comparison))
 
@@ -98,6 +99,13 @@ def _not_decided_by_queue_twin(read: str) -> str:
     return (
         f"not decided: whether a change that was answered with 202 explains what {read} lost in a fault, because a "
         "new object with the same changes never had that, or lost it differently; declare settles_within in the reads"
+    )
+
+
+def _not_decided_by_twins(key: str) -> str:
+    return (
+        f"not decided: whether {key} has less than new objects with the same changes because of a fault, or because "
+        "an earlier change that was answered with 202 took effect late; declare settles_within in the reads"
     )
 
 

@@ -9,7 +9,8 @@ Two objects also differ for harmless reasons, such as random ids. Further twins 
 *reference*: an older object, as it was before it met any fault.
 
 A queued change without a key, such as a purge, may reach an object that was created after its request, and be over
-before the twins exist. So an object that has less than its twins is not compared if `late_effects` explains that.
+before the twins exist. So an object that has less than its twins is no finding if `late_effects` explains that. It is
+no pass either, because a recovery that loses the next write leaves an object with less too.
 
 Invariant: a difference counts only if all twins show it, and if they equalled the original before the fault.
 Whatever differs between twins, or between a twin and a reference, is listed by `omissions`.
@@ -46,6 +47,7 @@ class Twins:
         originals: The objects of that experiment, by key.
         compared: The objects that have been compared with a twin, each with the number of episodes by then.
         established: The signatures that have had the whole experiment.
+        possibly_purged: The objects whose difference would be a finding, if a queued change did not explain it.
     """
 
     def __init__(self, pairs: Pairs, is_excused: IsExcused) -> None:
@@ -64,6 +66,7 @@ class Twins:
         self._disputed: defaultdict[Question, set[str]] = defaultdict(set)
         self.compared: set[tuple[str, int]] = set()
         self.established: set[Signature] = set()
+        self.possibly_purged: list[str] = []
 
     def timeline(self, key: str) -> Timeline:
         if key not in self.timelines:
@@ -154,6 +157,9 @@ class Twins:
         """End the experiment, and return the mismatches that count."""
         suspects = {one: self.mismatches(one) for one in self.originals.values() if not one.is_reference}
         credible = [one for one in suspects if self.is_credible(one) and not self._lacks_further_twins(one)]
+        purged = list(filter(self._is_explained_by_queue, credible))
+        self.possibly_purged += (one.key for one in purged if len(one.twins) >= TWINS_MIN)
+        credible = [one for one in credible if one not in purged]
         for original in credible:
             self._note_excuses(original)
             if self._lacks_answer(original):
@@ -197,15 +203,16 @@ class Twins:
     # -- one original
 
     def is_credible(self, original: Original) -> bool:
-        """Return whether only the fault sets it apart from its twins. A full store, for one, rejects their changes."""
-        mismatches = self._possible_purge(original)
-        if mismatches and all(map(self._late_effects.is_explained_by_twin, mismatches)):
-            return False
+        """Return whether its twins were like it until the fault. A full store, for example, rejects their changes."""
         accepted = self._accepted_only_by(original)
         if accepted and not original.is_open_to_others(accepted):
             return False
         has_equal_length = len(original.twins[-1].key) == len(original.key)  # A size may include that of the key.
         return has_equal_length and not any(self.differences_before_fault(original))
+
+    def _is_explained_by_queue(self, original: Original) -> bool:
+        mismatches = self._possible_purge(original)
+        return bool(mismatches) and all(map(self._late_effects.is_explained_by_twin, mismatches))
 
     def _possible_purge(self, original: Original) -> list[Mismatch]:
         """Return how it differs from its youngest twin, if it has less and changes were pending at its baseline."""

@@ -224,8 +224,32 @@ def test_a_purge_on_a_timer_is_tried_in_several_phases(seed):
 def test_a_slow_purge_may_reach_an_object_that_was_created_after_its_request(monkeypatch):
     monkeypatch.setattr(generated_store, "EPISODES", 1)  # Only the calibration then sends a purge.
     result, _ = outcome_of(QueueCase(work="ages", work_s=2.87, row_age_s=1, at_restart="keeps", objects=4, seed=13))
-    assert verdict_of(result) == "VALID"
-    assert any("differs from its twin" in one.text for one in result.not_tested)
+    assert verdict_of(result) == "UNKNOWN"
+    assert any("took effect late; declare settles_within" in one.text for one in result.doubts)
+
+
+@pytest.mark.parametrize(("loses_write", "verdict"), [(False, "VALID"), (True, "UNKNOWN")])
+@pytest.mark.parametrize(("pace", "work_s"), [("", 8), ("ticks", 12), ("rows", 0.3)])
+def test_a_slow_purge_does_not_pass_a_write_that_is_lost_after_a_restart(
+    monkeypatch, pace, work_s, loses_write, verdict
+):
+    class Recovering(QueueStore):
+        """Acknowledges the first `add` to a list after a restart, and may drop it."""
+
+        recovered = frozenset()
+
+        def restart(self, episode):
+            self.recovered = frozenset(self.lists)
+
+        async def change(self, name, client, key, arguments):
+            if loses_write and name == "add" and key in self.recovered:
+                self.recovered -= {key}
+                return {"http_status": 200}
+            return await super().change(name, client, key, arguments)
+
+    monkeypatch.setattr(generated_store, "EPISODES", 1)
+    case = QueueCase(work="ages", pace=pace, work_s=work_s, objects=4, seed=13)
+    assert verdict_of(judge(record_of(Recovering(case)), Checks())) == verdict
 
 
 @pytest.mark.parametrize(
