@@ -15,6 +15,7 @@ from tests.harness.environments.local.test_seccomp_supervisor import opened
 
 from seatrial.harness.environments.local.linux.disk_faults import cannot_attach, unavailable
 from seatrial.harness.environments.local.linux.ptrace import GETPID, with_tracee
+from seatrial.harness.environments.local.process_tree import briefly_stopped
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(unavailable() or cannot_attach()), reason="needs ptrace")]
 PYTHON = [sys.executable, "-I", "-S"]
@@ -107,8 +108,11 @@ def test_a_handler_for_sigterm_gets_its_guard_only_when_that_is_sent(tmp_path):
     asyncio.run(run())
 
 
-@pytest.mark.parametrize(("sent", "result"), [("SIGWINCH", 1), ("SIGPIPE", 1), ("SIGUSR1", -1)])
-def test_only_a_signal_with_a_handler_interrupts_a_wait(tmp_path, sent, result):
+@pytest.mark.parametrize(
+    ("sent", "timeout_ms", "result"),
+    [("SIGWINCH", -1, 1), ("SIGPIPE", -1, 1), ("SIGUSR1", -1, -1), ("SIGPIPE", 60_000, -1)],
+)
+def test_a_wait_is_repeated_only_after_an_ignored_signal_and_without_a_timeout(tmp_path, sent, timeout_ms, result):
     statements = f"""
 import ctypes, select
 {CATCHES}
@@ -123,7 +127,7 @@ if not os.fork():
         time.sleep(0.001)
     os.write(writer, b"x")
     os._exit(0)
-os.mkdir(str(ctypes.CDLL(None).epoll_wait(epoll.fileno(), ctypes.create_string_buffer(12), 1, -1)))
+os.mkdir(str(ctypes.CDLL(None).epoll_wait(epoll.fileno(), ctypes.create_string_buffer(12), 1, {timeout_ms})))
 """
 
     async def run():
@@ -150,11 +154,28 @@ def test_a_program_with_a_leak_check_gets_no_guard(tmp_path):
     asyncio.run(run())
 
 
+def test_a_process_that_keeps_starting_programs_makes_way_too(tmp_path):
+    redirection = "[(os.POSIX_SPAWN_OPEN, 1, 'out', os.O_WRONLY | os.O_CREAT, 0o600)]"
+    starts = f"os.waitpid(os.posix_spawnp('true', ['true'], os.environ, file_actions={redirection}), 0)"
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            node = await started(bench, f"{CATCHES}\nos.mkdir('ready')\nwhile True: {starts}")
+            for _ in range(5):
+                async with bench.disks.unguarded(1, node.pid):
+                    assert with_tracee(node.pid, lambda tracee: tracee.call(GETPID)) == node.pid
+                await asyncio.sleep(0.01)
+
+    asyncio.run(run())
+
+
 def test_a_guard_makes_way_for_another_tracer_and_ends_with_its_process(tmp_path):
     async def run():
         async with opened(tmp_path) as bench:
             node = await started(bench, CATCHES)
-            async with bench.disks.unguarded(1, [node.pid]):
+            async with bench.disks.unguarded(1, node.pid):
+                with briefly_stopped(node.pid):  # as a clock fault does
+                    pass
                 assert with_tracee(node.pid, lambda tracee: tracee.call(GETPID)) == node.pid
                 await until(lambda: psutil.Process(node.pid).status() == psutil.STATUS_STOPPED)
             guard = psutil.Process(tracer_of(node.pid))

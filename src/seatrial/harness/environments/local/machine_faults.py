@@ -347,7 +347,7 @@ class LocalMachines(Machines):
         self.check("output")
 
         def unguarded() -> AbstractAsyncContextManager[None]:
-            return self.disk_calls().unguarded(node, family(self._pid(node))) if self._is_guarded else nullcontext()
+            return self.disk_calls().unguarded(node, self._pid(node)) if self._is_guarded else nullcontext()
 
         return self._stopping(node, output_stall.stalled(self._pid(node), counted, self._directory, unguarded))
 

@@ -7,7 +7,8 @@ import os
 import signal
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import PurePath
@@ -24,6 +25,7 @@ COMM_BYTES = 15
 
 subreapers: set[int] = set()  # The pids of the running subreapers, one for each node that is up.
 _paused: set[int] = set()  # The pids that a pause fault has stopped. No other fault may resume them.
+_briefly_stopped: Counter[int] = Counter()  # The number of open blocks of `briefly_stopped` for each pid.
 _pausing = threading.Lock()
 
 
@@ -128,22 +130,26 @@ def release(pids: Collection[int], *, resume: bool = True) -> None:
     """Resume processes that `hold` has stopped. With `resume=False`, only forget them, because they have exited."""
     with _pausing:
         _paused.difference_update(pids)
-        send(pids if resume else (), signal.SIGCONT)
+        send([pid for pid in pids if resume and pid not in _briefly_stopped], signal.SIGCONT)
 
 
 @contextmanager
 def briefly_stopped(pid: int) -> Iterator[None]:
     """Stop a process with SIGSTOP during the block, and continue it afterwards. Raises OSError.
 
-    The process stays stopped if a pause fault is active on it when the block ends.
+    The process stays stopped if a pause fault or another such block is active on it when the block ends.
     """
-    os.kill(pid, signal.SIGSTOP)
+    with _pausing:
+        os.kill(pid, signal.SIGSTOP)
+        _briefly_stopped[pid] += 1
     try:
         yield
     finally:
         with _pausing:
-            if pid not in _paused:
-                send([pid], signal.SIGCONT)
+            _briefly_stopped[pid] -= 1
+            if not _briefly_stopped[pid]:
+                del _briefly_stopped[pid]
+                send([] if pid in _paused else [pid], signal.SIGCONT)
 
 
 def has_stopped(pid: int) -> bool:
@@ -152,16 +158,32 @@ def has_stopped(pid: int) -> bool:
     return all(stat.rpartition(b")")[2].split()[0] in b"TtZX" for stat in stats)
 
 
+def _stays_stopped(pid: int) -> bool:
+    """Return whether a process has stopped, and its tracer is not about to continue it, as after a fork."""
+    if not has_stopped(pid):
+        return False
+    tracer = inspect(int((read_proc(f"{pid}/status").partition(b"TracerPid:")[2].split() or [b"0"])[0]))
+    is_tracer_idle = tracer is None or tracer.state == "sleeping"
+    return is_tracer_idle and has_stopped(pid)
+
+
 @asynccontextmanager
-async def all_stopped(pids: Collection[int]) -> AsyncIterator[None]:
-    """Keep the processes `briefly_stopped` during the block. A slow disk can keep a thread from stopping."""
+async def all_stopped(find: Callable[[], Awaitable[list[int]]]) -> AsyncIterator[None]:
+    """Keep the processes that `find` returns `briefly_stopped` during the block, also those that they fork meanwhile.
+
+    `find` must return parents first, because a parent in `vfork` cannot stop until its child has run. A thread that
+    waits for the disk is given `STOP_S` to stop.
+    """
+    stopped: set[int] = set()
+    deadline = time.monotonic() + STOP_S
     with ExitStack() as stack:
-        for pid in pids:
-            with suppress(ProcessLookupError):
-                stack.enter_context(briefly_stopped(pid))
-        deadline = time.monotonic() + STOP_S
-        while not all(map(has_stopped, pids)) and time.monotonic() < deadline:
-            await asyncio.sleep(0.001)
+        while pids := [pid for pid in await find() if pid not in stopped]:
+            stopped.update(pids)
+            for pid in pids:
+                with suppress(ProcessLookupError):
+                    stack.enter_context(briefly_stopped(pid))
+                while not _stays_stopped(pid) and time.monotonic() < deadline:
+                    await asyncio.sleep(0.001)
         yield
 
 

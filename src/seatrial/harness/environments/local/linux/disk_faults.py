@@ -35,7 +35,7 @@ from seatrial.harness.environments.local.linux.io_uring import only_polls, polli
 from seatrial.harness.environments.local.linux.seccomp_confinement import Observation, Seen
 from seatrial.harness.environments.local.persistence import Operation
 from seatrial.harness.environments.local.process import Processes
-from seatrial.harness.environments.local.process_tree import all_stopped
+from seatrial.harness.environments.local.process_tree import all_stopped, family
 from seatrial.lifetimes.cancellation import run_shielded
 
 # Under `ulimit -f`, Python would cache truncated bytecode, which breaks every later import of that module.
@@ -309,12 +309,16 @@ class DiskCalls:
         return signals
 
     @asynccontextmanager
-    async def unguarded(self, node: int, processes: Sequence[int]) -> AsyncIterator[None]:
-        """Let another tracer attach to the processes of a node during the block. The guarded ones are stopped."""
-        guarded = (await self.ask(node, "guarded", processes=processes))["processes"]
+    async def unguarded(self, node: int, pid: int) -> AsyncIterator[None]:
+        """Let another tracer attach to the `family` of a node's process during the block, and stop the guarded ones."""
+
+        async def guarded() -> list[int]:
+            processes: list[int] = (await self.ask(node, "guarded", processes=family(pid)))["processes"]
+            return processes
+
         async with all_stopped(guarded):
             try:
-                await self.ask(node, "suspend_guards", processes=processes)
+                await self.ask(node, "suspend_guards", processes=family(pid))
                 yield
             finally:
                 await self.ask(node, "resume_guards")

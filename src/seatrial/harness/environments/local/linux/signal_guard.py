@@ -35,8 +35,7 @@ RESULT_OFFSET: Final = 80  # that of rax
 ERESTARTSYS: Final = 512  # Linux repeats the call unless a handler without SA_RESTART runs.
 ERESTARTNOINTR: Final = 513  # Linux always repeats the call.
 ERESTARTNOHAND: Final = 514  # Linux repeats the call unless any handler runs.
-CLOSE: Final = 3  # This call has taken effect even if it fails with EINTR.
-STOPPING: Final = frozenset({signal.SIGSTOP, signal.SIGCONT})  # A pause interrupts the waits of any process.
+EPOLL_WAITS: Final = (232, 281)  # epoll_wait and epoll_pwait, whose fourth argument is the timeout
 WAKING: Final = frozenset({signal.SIGCHLD, signal.SIGTERM})
 FILTERED: Final = frozenset(FOR_GUARDING.values())
 
@@ -118,15 +117,16 @@ def _resume(thread: int, status: int) -> None:
         if event == EXEC:  # The new program has no handlers.
             call_libc("ptrace", DETACH, thread, 0, 0)
         elif event == STOP and number != signal.SIGTRAP:  # The process is paused until SIGCONT.
+            _undo_interruption(thread)
             call_libc("ptrace", LISTEN, thread, 0, 0)
         elif event:
             call_libc("ptrace", CONTINUE, thread, 0, 0)
         else:
-            _undo_interruption(thread, number)
+            _undo_interruption(thread)
             call_libc("ptrace", CONTINUE, thread, 0, number)
 
 
-def _undo_interruption(thread: int, received: int) -> None:
+def _undo_interruption(thread: int) -> None:
     """Have a thread repeat its call if a signal has interrupted it only because of the filter or the guard."""
     registers = ctypes.create_string_buffer(REGISTERS.size)
     call_libc("ptrace", GET_REGISTERS, thread, 0, registers)
@@ -134,8 +134,8 @@ def _undo_interruption(thread: int, received: int) -> None:
     if result == -ERESTARTSYS and number in FILTERED:
         if not Call(thread, number, [first, second, third, fourth, fifth, sixth], _open_memory).would_wait():
             call_libc("ptrace", POKE_REGISTER, thread, RESULT_OFFSET, -ERESTARTNOINTR)
-    elif result == -errno.EINTR and number >= 0 and number != CLOSE and received not in STOPPING:
-        # An ignored signal wakes only a traced thread. The timeout of a repeated wait begins again.
+    elif result == -errno.EINTR and number in EPOLL_WAITS and ctypes.c_int(fourth).value < 0:
+        # Even an ignored signal wakes a traced thread. A wait with a timeout is not repeated, since it might never end.
         call_libc("ptrace", POKE_REGISTER, thread, RESULT_OFFSET, -ERESTARTNOHAND)
 
 
