@@ -87,6 +87,11 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
             _not_decided_by_queue_twin, sorted({one.read for one in comparison.pairs.late_effects.undecided})
         )
         yield from map(_not_decided_by_twins, comparison.twins.possibly_purged[:1])
+        if comparison.twins.were_prevented_by_purge:
+            yield (
+                "not decided: whether objects keep the changes that follow a fault, because a change without a key "
+                "that was answered with 202 took effect late, and no object could then be compared with a twin"
+            )
     if must_decide and ANSWER_CHANGED not in allowed:
         yield from (one.text for one in _undecided_expiries(comparison))
 

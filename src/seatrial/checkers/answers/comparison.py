@@ -82,6 +82,8 @@ class Comparison:
                 if not self.survey.has_met_change:  # If it was cut short, this change would hide what it saw.
                     self.decisions.unconfirmed |= self.survey.unfinished()
                     self.survey.has_met_change = True
+                if self.pairs.late_effects.has_open_experiment and not declared[entry.operation].has_key:
+                    self.twins.note_keyless_experiment()
                 self.objects.add_change(entry, declared[entry.operation], self.position)
                 self.twins.timeline(entry.key).effects += 1
                 self._written.add_change(entry)
@@ -109,7 +111,7 @@ class Comparison:
     def _add_to_experiment(self, entry: log.TwinEntry) -> None:
         match entry:
             case log.Responded():
-                self.twins.timeline(entry.key).responses.append(entry)
+                self.twins.add_response(entry)
                 self.pairs.listings.ids.add_response(entry)
                 self.objects.add_request(entry.key, self.position)
             case log.Twinned(purpose=TwinPurpose.EXPIRY):

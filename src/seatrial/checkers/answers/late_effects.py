@@ -79,7 +79,7 @@ class _TwinExperiment:
         mirrors: The keys of each original's mirrors.
         readings: Those of each question while the twins were watched.
         causes: The effects on the twins. They count for other objects only if no twin has merely expired.
-        unexplained: The originals' questions whose twins have merely expired.
+        unexplained: The originals' questions whose twins have merely expired, or whose change had ended too soon.
     """
 
     twins: dict[str, str] = field(default_factory=dict)
@@ -221,6 +221,10 @@ class LateEffects:
         experiment = self._ended.get(_baseline_of(mismatch))
         return bool(mismatch.pending) and not (experiment and experiment.covers(mismatch))
 
+    def had_twin(self, key: str) -> bool:
+        """Return whether an ended experiment has decided a mismatch of this object."""
+        return any(question.key == key for question, _ in self._ended)
+
     def add_twin(self, entry: Twinned) -> None:
         """Note a twin. That of another twin is its control."""
         if entry.is_mirror:
@@ -297,7 +301,9 @@ class LateEffects:
                 experiment.unexplained.add(mismatch.question)
             elif expired_at_ns or self._is_doubtful_loss(mismatch):
                 self.undecided.add(mismatch.question)
-        self.undecided |= {loss.question for loss in self.losses_after_past_changes(covered)} - experiment.unexplained
+        past = {loss.question for loss in self.losses_after_past_changes(covered)}
+        experiment.unexplained |= past.intersection(one.question for one in covered if one.twins)
+        self.undecided |= past - experiment.unexplained
         if not experiment.unexplained:
             for effect, causes in experiment.causes.items():
                 self._causes[effect] |= causes

@@ -11,6 +11,9 @@ the twin's loss counts only with one of these:
 Any other loss is undecided. So is that of values which were written after the only pending request had visibly removed
 others from the same object.
 
+An object may instead have less than the twins of `twins`. A change that is not slow explains that only if a mirror has
+less than those too. Otherwise, it had ended before the values were written, and the difference counts.
+
 Invariant: a request may have lasted until the reading that showed its effect, so rare readings never make it past.
 """
 
@@ -48,7 +51,7 @@ class KeylessLoss(NamedTuple):
     """The loss of a twin at one path, which makes a change without a key explain that of its original.
 
     Attributes:
-        kept: The number of values that the original has kept.
+        kept: The most values that a mirror may keep if it is to explain the loss.
         deletes: Whether the twin's first loss was that of the whole object.
         change: The original's last request of the operation that the twin had got last.
         until_fault_ns: The time from that request to the fault.
@@ -127,10 +130,11 @@ class Purges:
             first_loss, last_loss = drops[0], drops[-1]
             operation = first_loss.keyless and first_loss.keyless.operation
             change = ([one for one in keyless if one.operation == operation] or keyless)[-1]
+            expected, actual = (count_at(path, one, habits) for one in (mismatch.expected, mismatch.actual))
             yield KeylessLoss(
                 question,
                 path,
-                kept=count_at(path, mismatch.actual, habits),
+                kept=expected - 1 if mismatch.twins else actual,
                 deletes=not self._count(EXISTENCE, first_loss),
                 change=change,
                 until_fault_ns=self._queued.next_fault_ns(mismatch.since) - change.time_ns,
@@ -139,7 +143,7 @@ class Purges:
             )
 
     def is_mirrored(self, loss: KeylessLoss, mirror: Sequence[TwinReading]) -> bool:
-        """Return whether a mirror has accepted all changes, and has kept no more than its original until it expired."""
+        """Return whether a mirror has accepted all changes, and has kept few enough values until it expired."""
         answered = [one for one in mirror if one.replies.answers]
         living = answered if loss.deletes else [one for one in answered if self._count(EXISTENCE, one)]
         if not (living and self._objects.have_same_changes(loss.question.key, living[-1].replies.question.key)):

@@ -10,7 +10,8 @@ Two objects also differ for harmless reasons, such as random ids. Further twins 
 
 A queued change without a key, such as a purge, may reach an object that was created after its request, and be over
 before the twins exist. So an object that has less than its twins is no finding if `late_effects` explains that. It is
-no pass either, because a recovery that loses the next write leaves an object with less too.
+no pass either, because a recovery that loses the next write leaves an object with less too. That experiment
+sends the change again, to all objects, which can then have no twins. If none has had one, the run is no pass.
 
 Invariant: a difference counts only if all twins show it, and if they equalled the original before the fault.
 Whatever differs between twins, or between a twin and a reference, is listed by `omissions`.
@@ -36,6 +37,7 @@ from seatrial.checkers.answers.sequences import Timing
 from seatrial.checkers.answers.timelines import MISSING, UNREADABLE, State, Timeline, without_key
 from seatrial.checkers.answers.twin_rules import ACCEPTANCE, FieldOfTwin, IsIgnored, RetriedRefusal, TwinDifference
 from seatrial.checkers.problems import Omission, OmissionKind, Signature
+from seatrial.text.wording import plural
 
 TWINS_MIN: Final = 12  # for a new signature. With fewer, a change with a random result could look like damage.
 
@@ -60,6 +62,8 @@ class Twins:
         self._skipping: set[str] = set()
         self._undecided: dict[Signature, str] = {}  # with a key
         self._was_cut_short = False
+        self._disturbed: set[str] = set()  # the objects that a twin could imitate until an experiment changed them
+        self._unchecked: set[str] = set()  # those of them that have had further changes, which only twins could check
         self.reads = {name: one for name, one in pairs.habits.items() if one.declared.has_key}
         self.timelines: dict[str, Timeline] = {}
         self.originals: dict[str, Original] = {}
@@ -72,6 +76,20 @@ class Twins:
         if key not in self.timelines:
             self.timelines[key] = Timeline(key, self._objects.episodes)
         return self.timelines[key]
+
+    def add_response(self, entry: Responded) -> None:
+        self.timeline(entry.key).responses.append(entry)
+        if entry.key in self._disturbed:
+            self._unchecked.add(entry.key)
+
+    def note_keyless_experiment(self) -> None:
+        """Note the objects that can have no twin once an experiment has sent a change without a key."""
+        self._disturbed.update(filter(self.as_original, self.timelines))
+
+    @property
+    def were_prevented_by_purge(self) -> bool:
+        """Whether no object was compared, because a change that had reached newer objects had to be sent again."""
+        return bool(self._unchecked) and not self.compared and any(map(self._late_effects.had_twin, self._disturbed))
 
     def exclude(self, mismatch: Mismatch) -> None:
         """Leave the fields of this object to the check that has seen them differ."""
@@ -146,9 +164,9 @@ class Twins:
                 self._varying[difference.operation].update(set(difference.general_paths()) - {EXISTENCE})
 
     def pending_mismatches(self) -> list[Mismatch]:
-        """Return the differences from twins that a queued change may explain, unless their signatures are known."""
+        """Return the differences from twins that would be new findings, but that a queued change may explain."""
         new = (one for one in self.originals.values() if not one.is_reference and self._has_new_signature(one))
-        return [mismatch for original in new for mismatch in self._possible_purge(original)]
+        return [mismatch for original in filter(self.is_credible, new) for mismatch in self._possible_purge(original)]
 
     def _has_new_signature(self, original: Original) -> bool:
         return any(one.signature not in self.established for one in self.mismatches(original))
@@ -188,6 +206,9 @@ class Twins:
         """Yield the fields and the objects that the experiments have left out or undecided."""
         if self._was_cut_short:
             yield Omission("not decided: a comparison with twins ran out of time", OmissionKind.CHECK, "twins")
+        if self._unchecked:
+            text = f"{plural(len(self._unchecked), 'object')} with twins after a further change, because Seatrial had "
+            yield not_compared(f"{text}repeated a change without a key to see what it does", "twins after a purge")
         for operation in self._declared:
             if paths := self._varying[operation]:
                 text = f"{listed(paths)} of {operation} with that of a twin, because it differed without a fault"

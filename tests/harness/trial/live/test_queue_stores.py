@@ -8,7 +8,7 @@ import os
 from dataclasses import replace
 
 import pytest
-from tests.harness.trial.live import generated_store
+from tests.harness.trial.live import generated_store, queue_store
 from tests.harness.trial.live.generated_store import EPISODES, now, record_of
 from tests.harness.trial.live.http_store import Documents
 from tests.harness.trial.live.queue_store import QueueCase, QueueStore, verdict_of
@@ -165,10 +165,11 @@ def test_a_past_purge_does_not_explain_what_a_restart_takes_from_older_objects(w
     assert (verdict_of(result), has_served_damage) == (verdict, bool(damage))
 
 
-@pytest.mark.parametrize(("damage", "work_s", "verdict"), [("", 3, "VALID"), ("replays", 0.01, "UNKNOWN")])
-def test_a_purge_that_is_marked_as_a_reset_is_timed_too(damage, work_s, verdict):
+@pytest.mark.parametrize(("damage", "work_s", "is_past"), [("", 3, False), ("replays", 0.01, True)])
+def test_a_purge_that_is_marked_as_a_reset_is_timed_too(damage, work_s, is_past):
     result, _ = outcome_of(QueueCase(damage=damage, work="ages", work_s=work_s, row_age_s=1.2, resets=True, objects=4))
-    assert verdict_of(result) == verdict
+    assert not result.problems
+    assert any("lost it differently" in one.text for one in result.doubts) == is_past
 
 
 def test_mirrors_are_given_up_if_their_changes_fall_far_behind():
@@ -228,33 +229,73 @@ def test_a_slow_purge_may_reach_an_object_that_was_created_after_its_request(mon
     assert any("took effect late; declare settles_within" in one.text for one in result.doubts)
 
 
+class LosingWrites(QueueStore):
+    """Acknowledges the first `add` to a list after a restart, and drops it."""
+
+    recovered = frozenset()
+
+    def restart(self, episode):
+        super().restart(episode)
+        self.recovered = frozenset(self.lists)
+
+    async def change(self, name, client, key, arguments):
+        if name == "add" and key in self.recovered:
+            self.recovered -= {key}
+            return {"http_status": 200}
+        return await super().change(name, client, key, arguments)
+
+
+def test_a_run_is_no_pass_if_the_experiment_with_a_purge_has_left_no_object_for_twins(monkeypatch):
+    """The purge landed across the fault, was sent again for its twins, and so hid every later loss (issue 142)."""
+    monkeypatch.setattr(generated_store, "EPISODES", 1)
+    case = QueueCase(work="trims", work_s=2.07, at_restart="keeps", objects=6, seed=21)
+    result = queue_store.result_of(LosingWrites(case))
+    assert verdict_of(result) == "UNKNOWN"
+    assert any("no object could then be compared with a twin" in one.text for one in result.doubts)
+    assert any("repeated a change without a key" in one.text for one in result.not_tested)
+
+
+def test_a_purge_is_not_sent_again_for_an_object_that_already_differed_before_the_fault(monkeypatch):
+    monkeypatch.setattr(generated_store, "EPISODES", 1)
+    case = QueueCase(work="ages", work_s=1.3, at_restart="keeps", resets=True, changes=("rename",), objects=4, seed=238)
+    result, _ = outcome_of(case)
+    assert verdict_of(result) == "VALID"
+    assert not any("repeated a change without a key" in one.text for one in result.not_tested)
+
+
+def test_a_lost_write_does_not_wait_longer_than_a_queued_change_can_have_taken(monkeypatch):
+    monkeypatch.setattr(generated_store, "EPISODES", 1)
+    record = record_of(LosingWrites(QueueCase(has_engine=True, objects=4, seed=13)))
+    assert verdict_of(judge(record, Checks())) == "INVALID"
+    assert max(one.time_ns for one in record.observed.claims.operations.log if isinstance(one, Change)) < 50e9
+
+
+@pytest.mark.parametrize("work_s", [0.01, 0.7])
+def test_a_purge_that_had_ended_before_a_write_does_not_explain_its_loss(monkeypatch, work_s):
+    monkeypatch.setattr(generated_store, "EPISODES", 1)
+    store = LosingWrites(QueueCase(work="ages", work_s=work_s, objects=4, seed=13))
+    assert verdict_of(queue_store.result_of(store)) == "INVALID"
+
+
+def test_a_purge_on_a_timer_that_was_quick_by_chance_is_no_finding_if_a_mirror_loses_any_value(monkeypatch):
+    monkeypatch.setattr(generated_store, "EPISODES", 1)
+    case = QueueCase(work="ages", pace="ticks", work_s=5.9, at_restart="keeps", objects=4, seed=13)
+    assert verdict_of(queue_store.result_of(QueueStore(case))) == "UNKNOWN"
+
+
 @pytest.mark.parametrize(("loses_write", "verdict"), [(False, "VALID"), (True, "UNKNOWN")])
 @pytest.mark.parametrize(("pace", "work_s"), [("", 8), ("ticks", 12), ("rows", 0.3)])
 def test_a_slow_purge_does_not_pass_a_write_that_is_lost_after_a_restart(
     monkeypatch, pace, work_s, loses_write, verdict
 ):
-    class Recovering(QueueStore):
-        """Acknowledges the first `add` to a list after a restart, and may drop it."""
-
-        recovered = frozenset()
-
-        def restart(self, episode):
-            self.recovered = frozenset(self.lists)
-
-        async def change(self, name, client, key, arguments):
-            if loses_write and name == "add" and key in self.recovered:
-                self.recovered -= {key}
-                return {"http_status": 200}
-            return await super().change(name, client, key, arguments)
-
     monkeypatch.setattr(generated_store, "EPISODES", 1)
-    case = QueueCase(work="ages", pace=pace, work_s=work_s, objects=4, seed=13)
-    assert verdict_of(judge(record_of(Recovering(case)), Checks())) == verdict
+    case = QueueCase(work="ages", pace=pace, work_s=work_s, at_restart="keeps", objects=4, seed=13)
+    assert verdict_of(queue_store.result_of((LosingWrites if loses_write else QueueStore)(case))) == verdict
 
 
 @pytest.mark.parametrize(
     ("work", "resets", "kept", "verdict"),
-    [("", False, 0, "INVALID"), ("", True, 0, "INVALID"), ("ages", False, 0, "UNKNOWN"), ("ages", False, 2, "INVALID")],
+    [("", False, 0, "INVALID"), ("", True, 0, "INVALID"), ("ages", False, 0, "INVALID"), ("ages", False, 2, "INVALID")],
     ids=["it removes nothing", "it is only marked so", "it is too quick", "the damage is no loss"],
 )
 def test_a_purge_hides_no_difference_from_twins_that_it_does_not_explain(monkeypatch, work, resets, kept, verdict):
@@ -289,7 +330,9 @@ def test_a_replayed_purge_is_a_finding_if_the_read_declares_its_time():
 def test_a_slow_or_progressive_purge_is_not_taken_for_a_past_one(pace, work_s, row_age_s):
     case = QueueCase(work="ages", pace=pace, work_s=work_s, row_age_s=row_age_s, objects=4, seed=2 if pace else 1)
     result, _ = outcome_of(case)
-    assert (verdict_of(result), "queued changes" in omitted(result)) == ("VALID", True)
+    assert not result.problems
+    assert all("no object could then be compared with a twin" in one.text for one in result.doubts)
+    assert "queued changes" in omitted(result)
 
 
 @pytest.mark.parametrize("declares_ttl", [False, True])
