@@ -50,7 +50,7 @@ class QueueTwins:
         self._pending = {key: changes for one in mismatches for key, changes in one.pending.items()}
         self._twins = {original: planner.requests.new_key() for original in self._pending}
         declared_s = max(self._pairs.settings.declared[one.question.read].settles_within for one in mismatches)
-        self._wait_s_max = declared_s or QUEUE_WAIT_S_MAX
+        self._wait_s_max = declared_s or min(QUEUE_WAIT_S_MAX, slow_change_s)
         self._patience_s = declared_s or slow_change_s
         self._stage_s = min(QUEUE_WAIT_S_MIN, self._wait_s_max)
 

@@ -267,7 +267,7 @@ def test_a_lost_write_does_not_wait_longer_than_a_queued_change_can_have_taken(m
     monkeypatch.setattr(generated_store, "EPISODES", 1)
     record = record_of(LosingWrites(QueueCase(has_engine=True, objects=4, seed=13)))
     assert verdict_of(judge(record, Checks())) == "INVALID"
-    assert max(one.time_ns for one in record.observed.claims.operations.log if isinstance(one, Change)) < 50e9
+    assert max(one.time_ns for one in record.observed.claims.operations.log if isinstance(one, Change)) < 30e9
 
 
 @pytest.mark.parametrize("work_s", [0.01, 0.7])
