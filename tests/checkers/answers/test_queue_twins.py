@@ -20,10 +20,10 @@ class Experiment:
     A number among the `changes` is a pause.
     """
 
-    def __init__(self, changes, delays_s, *declared, age_s=0):
+    def __init__(self, changes, delays_s, *declared, age_s=0, began_s=100):
         self.log, self.delays_s, self.sent = Log(*declared), delays_s, []
         self.of_control, self.of_mirrors = [], []  # Each mirror has a list of its own.
-        self.log.wait(100)
+        self.log.wait(began_s)
         for operation in changes.split():
             if operation.isdigit():
                 self.log.wait(int(operation))
@@ -51,11 +51,14 @@ class Experiment:
     def now_s(self):
         return self.log.now_ns / 1e9
 
+    def planner(self):
+        keys = (f"n{number}" for number in count(10))
+        requests = SimpleNamespace(new_key=keys.__next__, nodes=[1])
+        return Planner(self.log.comparison, requests, (), lambda: self.log.now_ns)
+
     def run(self):
         """Return the operations of each stage, and the time that the plan took."""
-        keys, began_s = (f"n{number}" for number in count(10)), self.now_s()
-        requests = SimpleNamespace(new_key=keys.__next__, nodes=[1])
-        planner = Planner(self.log.comparison, requests, (), lambda: self.log.now_ns)
+        planner, began_s = self.planner(), self.now_s()
         mismatches = [*self.log.comparison.decisions.suspects(), *self.log.comparison.expiries.mismatches()]
         plan = QueueTwins(planner, mismatches, SLOW_CHANGE_S).plan()
         for number, action in enumerate(plan):
@@ -174,6 +177,17 @@ def test_a_control_without_the_pending_changes_shows_whether_the_twin_has_merely
     assert bool(experiment.log.suspects) != is_explained
 
 
+def test_a_control_is_read_two_seconds_after_each_age_at_which_a_twin_has_lost_something():
+    experiment = Experiment("create add tidy", {"tidy": NEVER})
+    twins = QueueTwins(experiment.planner(), experiment.log.comparison.decisions.suspects(), SLOW_CHANGE_S)
+    ages_s = []
+    for stage, action in enumerate(twins._watch_controls([("n2", 50 * 10**9), ("n2", 31 * 10**9)])):
+        experiment._perform(action, stage)
+        if isinstance(action, actions.Read):
+            ages_s.append(round(experiment.now_s() - experiment.of_control[0][1], 1))
+    assert {33, 52} <= set(ages_s)
+
+
 def test_a_control_also_gets_the_first_change_and_a_deadline_that_were_pending():
     experiment = Experiment("create lease add pop", {"create": 0, "lease": 0, "pop": 15})
     experiment.run()
@@ -199,8 +213,9 @@ def test_an_unshown_change_gets_its_time_although_a_later_one_has_shown():
 
 
 @pytest.mark.parametrize(("delay_s", "stage_s"), [(1, (3, 3.2)), (4, (8, 10)), (10, (12.5, 12.7))])
-def test_a_stage_gets_twice_the_time_of_the_first_change_within_limits(delay_s, stage_s):
-    experiment = Experiment("create add tidy drop", {"create": delay_s, "tidy": NEVER})
+@pytest.mark.parametrize("began_s", [1, 100])
+def test_a_stage_gets_twice_the_time_of_the_first_change_within_limits(delay_s, stage_s, began_s):
+    experiment = Experiment("create add tidy drop", {"create": delay_s, "tidy": NEVER}, began_s=began_s)
     experiment.run()
     (_, tidied_s, _), (_, dropped_s, _) = experiment.sent[2:4]
     assert stage_s[0] <= dropped_s - tidied_s <= stage_s[1]
