@@ -10,6 +10,7 @@ import subprocess
 import sys
 import threading
 import time
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -216,6 +217,34 @@ def test_a_graceful_stop_fails_no_write(tmp_path):
             post(control, "/nodes/terminate", nodes=[1])
             post(control, "/nodes/start", nodes=[1])
         assert not (tmp_path / "failed").exists()
+
+
+@starts_without_filter
+@pytest.mark.parametrize("other", ["stop", "stall", "disk"])
+def test_nothing_else_traces_or_stops_a_node_whose_guards_make_way(tmp_path, other):
+    system = raft_with_timer(tmp_path, "set_timer(0);", before="    load();")
+
+    async def scenario():
+        async with local(system=str(system), nodes=1, needs={"power", GUARDED}, well_known=False) as cluster:
+            machines = cluster._inner._local
+
+            async def do_other():
+                if other == "stop":
+                    await cluster._inner.terminate(1)
+                    return
+                fault = machines.stalled_output(1, Counter()) if other == "stall" else machines.full_disk(1, Counter())
+                async with fault:
+                    has_begun.set()
+
+            has_begun = asyncio.Event()
+            async with machines._unguarded(1):
+                doing = asyncio.ensure_future(do_other())
+                await asyncio.wait([doing], timeout=0.5)
+                assert not (doing.done() or has_begun.is_set())
+                assert f"ShdPnd:\t{0:016}" in Path(f"/proc/{machines._pid(1)}/status").read_text()
+            await doing
+
+    asyncio.run(scenario())
 
 
 @starts_without_filter

@@ -1,9 +1,16 @@
-"""A node starts although a library's fork handler crashes the process that starts it."""
+"""A node's processes start and stop whatever they, or the harness, do around a fork."""
 
+import asyncio
+import os
 import subprocess
 import sys
+from contextlib import nullcontext
 
 import pytest
+
+from seatrial.harness.environments.local import process_tree
+from seatrial.harness.environments.local.node_tree import spawn_tree
+from seatrial.harness.environments.local.process import Processes
 
 PROGRAM = """
 import asyncio, os, sys
@@ -23,6 +30,14 @@ async def main():
 
 asyncio.run(main())
 """
+# The thread waits in `vfork` until something opens the pipe for writing.
+SPAWNS_FROM_A_THREAD = """
+import os, threading, time
+opening = [(os.POSIX_SPAWN_OPEN, 0, "pipe", os.O_RDONLY, 0)]
+spawn = lambda: os.posix_spawn("/bin/sleep", ["sleep", "600"], {}, file_actions=opening)
+threading.Thread(target=spawn).start()
+time.sleep(600)
+"""
 
 
 @pytest.mark.slow
@@ -30,3 +45,33 @@ asyncio.run(main())
 def test_a_crashed_fork_is_repeated(tmp_path, crashes, output):
     done = subprocess.run([sys.executable, "-c", PROGRAM, str(crashes)], cwd=tmp_path, capture_output=True, text=True)
     assert output in done.stdout + done.stderr
+
+
+async def until(is_true):
+    async with asyncio.timeout(60):
+        while not is_true():
+            await asyncio.sleep(0.001)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+@pytest.mark.parametrize("does_child_go_on", [True, False])
+def test_a_pause_gives_a_child_time_to_release_the_thread_that_spawns_it(tmp_path, monkeypatch, does_child_go_on):
+    monkeypatch.setattr(process_tree, "STOP_S", 60 if does_child_go_on else 0.1)
+    os.mkfifo(tmp_path / "pipe")
+
+    async def run():
+        processes, argv = Processes(lambda process: None), [sys.executable, "-c", SPAWNS_FROM_A_THREAD]
+        try:
+            tree = spawn_tree(processes, "node 1", argv, environment={}, logs=tmp_path, inherited=(), namespace=())
+            await until(lambda: len(tree.members()) == 2)
+            tree.stop_next()
+            await until(lambda: tree.members()[0].state == "stopped")
+            tree.stop_next()
+            with (tmp_path / "pipe").open("r+b", buffering=0) if does_child_go_on else nullcontext():
+                await until(tree.stop_next)
+            assert process_tree.has_stopped(tree.pid) == does_child_go_on
+        finally:
+            await processes.close()
+
+    asyncio.run(run())

@@ -7,12 +7,15 @@ import random
 import signal
 import subprocess
 import sys
+from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
 import pytest
 from tests.harness.environments.local.test_seccomp_supervisor import opened
 
+from seatrial.harness.environments.local.linux import output_stall
 from seatrial.harness.environments.local.linux.disk_faults import cannot_attach, unavailable
 from seatrial.harness.environments.local.linux.ptrace import GETPID, with_tracee
 from seatrial.harness.environments.local.process_tree import briefly_stopped
@@ -62,6 +65,15 @@ def tracer_of(pid):
     return int(Path(f"/proc/{pid}/status").read_text().split("TracerPid:")[1].split()[0])
 
 
+def sleeps_in_call(pid, number):
+    with suppress(FileNotFoundError, ProcessLookupError):  # A thread has exited.
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            is_asleep = "(sleeping)" in (thread / "status").read_text()
+            if is_asleep and (thread / "syscall").read_text().startswith(f"{number} "):
+                return True
+    return False
+
+
 @pytest.mark.parametrize("place", ["main", "older-thread", "newer-thread", "fork"])
 def test_calls_fail_as_they_do_without_the_filter(tmp_path, place):
     calls = random.Random(place).sample([*WAITING, *IMMEDIATE], len(WAITING) + len(IMMEDIATE))
@@ -96,14 +108,75 @@ def test_only_a_harmful_handler_gets_a_guard(tmp_path, statements, signals, is_t
     asyncio.run(run())
 
 
-def test_a_handler_for_sigterm_gets_its_guard_only_when_that_is_sent(tmp_path):
+@pytest.mark.parametrize("caught", ["SIGTERM", "SIGQUIT", "SIGINT", None])
+def test_a_handler_for_any_signal_that_ends_a_process_gets_its_guard_only_at_a_stop(tmp_path, caught):
+    statements = "signal.signal(signal.SIGINT, signal.SIG_DFL)"
+    statements += f"; signal.signal(signal.{caught}, print)" if caught else ""
+
     async def run():
         async with opened(tmp_path) as bench:
-            node = await started(bench, "signal.signal(signal.SIGTERM, print)")
-            await bench.disks.ask(1, "guard_against", signal=signal.SIGQUIT, processes=[node.pid])
+            node = await started(bench, statements)
             assert not tracer_of(node.pid)
-            await bench.disks.ask(1, "guard_against", signal=signal.SIGTERM, processes=[node.pid])
-            assert tracer_of(node.pid)
+            await bench.disks.ask(1, "guard_for_stop", processes=[node.pid])
+            assert bool(tracer_of(node.pid)) == bool(caught)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("number", "arguments"),
+    [
+        (232, "epoll.fileno(), buffer, 1, -1"),
+        (441, "epoll.fileno(), buffer, 1, None, None, 8"),
+        (128, "buffer, None, None, 8"),
+        (208, "context, 1, 1, buffer, None"),
+    ],
+    ids=["epoll_wait", "epoll_pwait2", "sigwaitinfo", "io_getevents"],
+)
+def test_making_way_for_another_tracer_fails_no_wait_without_a_timeout(tmp_path, number, arguments):
+    statements = f"""
+import ctypes, select, threading
+{CATCHES}
+libc, epoll, buffer, context = ctypes.CDLL(None), select.epoll(), ctypes.create_string_buffer(64), ctypes.c_ulong()
+libc.syscall(206, 1, ctypes.byref(context))
+threading.Thread(target=lambda: (libc.syscall({number}, {arguments}), os.mkdir("returned"))).start()
+"""
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            node, returned = await started(bench, statements), bench.data / "returned"
+            await until(lambda: returned.exists() or sleeps_in_call(node.pid, number))
+            if returned.exists():
+                pytest.skip("this host lacks the call")
+            async with bench.disks.unguarded(1, node.pid):
+                pass
+            await until(lambda: returned.exists() or sleeps_in_call(node.pid, number))
+            assert not returned.exists()
+
+    asyncio.run(run())
+
+
+def test_a_process_is_not_kept_stopped_while_a_stall_waits_for_its_last_writes(tmp_path, monkeypatch):
+    monkeypatch.setattr(output_stall, "DRAIN_S", 60)
+    statements = f"""
+{CATCHES}
+os.mkdir("ready")
+while os.path.isfile("/dev/stdout"):
+    time.sleep(0.001)
+with open("/dev/stdout", "w") as reopened:
+    os.mkdir("reopened")
+    while not os.path.isfile("/dev/stdout"):
+        time.sleep(0.001)
+    print("the last line", file=reopened)
+time.sleep(600)
+"""
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            node = await started(bench, statements)
+            async with output_stall.stalled(node.pid, Counter(), tmp_path, lambda: bench.disks.unguarded(1, node.pid)):
+                await until((bench.data / "reopened").exists)
+            assert "the last line" in node.log_tail()
 
     asyncio.run(run())
 

@@ -218,7 +218,7 @@ class ComposeCluster(ProjectCluster):
         """Stop a service as Docker does: signal its first process, and kill the container after the grace period."""
         if self.node_state(node).state == "paused":
             await self.resume(node)
-        await self._local.prepare_signal(node, self._node(node).stop_signal)
+        await self._local.prepare_stop(node)
         process = self._process(node)
         this = self._node(node)
         first = (incarnation_of(this.place.directory) or "0").split()[0]

@@ -125,6 +125,8 @@ class LocalMachines(Machines):
         self._tracked: dict[int, int] = {}  # the process of each node whose writes are tracked for a power failure
         self._started_tracked: set[int] = set()  # the nodes whose last start was under the filter for "power"
         self.exposures: defaultdict[int, Exposure] = defaultdict(Exposure)
+        # A process can have only one tracer, so a node's guards must not begin or end while the harness traces it.
+        self._tracing: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._directory = logs.parent
         self.images = ext4_images.DiskImages() if "images" in needs and machine_lacks("images") is None else None
 
@@ -145,10 +147,11 @@ class LocalMachines(Machines):
             return False
         return reports_error_of_filter(exited, self.disk_calls().last_interruption(exited.node))
 
-    async def prepare_signal(self, node: int, number: int) -> None:
-        """Keep a signal that the harness is about to send from failing a filtered call of a node."""
+    async def prepare_stop(self, node: int) -> None:
+        """Keep the signals of a graceful stop from failing a filtered call of a node."""
         if self._is_guarded and self.exposures[node].starts_filtered:
-            await self.disk_calls().ask(node, "guard_against", signal=number, processes=family(self._pid(node)))
+            async with self._tracing[node]:
+                await self.disk_calls().ask(node, "guard_for_stop", processes=family(self._pid(node)))
 
     def end_tracking(self) -> None:
         """Stop tracking writes from the nodes' start. A running node keeps the filter until it exits."""
@@ -196,7 +199,8 @@ class LocalMachines(Machines):
         with exposure.stopping():
             if new := set(family(self._pid(node))) - exposure.inspected:
                 exposure.inspected |= new
-                signals = await run_shielded(asyncio.to_thread(interrupting_signals, new))
+                async with self._tracing[node]:
+                    signals = await run_shielded(asyncio.to_thread(interrupting_signals, new))
                 exposure.signals = signals.union(exposure.signals or ())
             if exposure.starts_filtered or disk_faults.cannot_attach():
                 return
@@ -345,11 +349,16 @@ class LocalMachines(Machines):
 
     def stalled_output(self, node: int, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
         self.check("output")
+        stall = output_stall.stalled(self._pid(node), counted, self._directory, partial(self._unguarded, node))
+        return self._stopping(node, stall)
 
-        def unguarded() -> AbstractAsyncContextManager[None]:
-            return self.disk_calls().unguarded(node, self._pid(node)) if self._is_guarded else nullcontext()
-
-        return self._stopping(node, output_stall.stalled(self._pid(node), counted, self._directory, unguarded))
+    @asynccontextmanager
+    async def _unguarded(self, node: int) -> AsyncIterator[None]:
+        async with (
+            self._tracing[node],
+            self.disk_calls().unguarded(node, self._pid(node)) if self._is_guarded else nullcontext(),
+        ):
+            yield
 
     @asynccontextmanager
     async def _stopping(self, node: int, fault: AbstractAsyncContextManager[None]) -> AsyncIterator[None]:

@@ -10,10 +10,12 @@ Invariant: a node is reported as down only after its last process has exited.
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -102,7 +104,7 @@ class NodeTree(NodeProcess):
         self._crashed = False
         self.statuses_after_end: list[int] = []  # of the processes that were seen to exit after `end`
         self._stopping: list[int] = []  # the pidfds of the processes that `end` has asked to stop
-        self._held: dict[int, None] = {}
+        self._held: dict[int, float] = {}  # the time at which a pause first stopped each process
         self._critical: list[ProcessInfo] = []
         super().__init__(name, popen, log_starts, on_exit)
         self.pid = main
@@ -134,11 +136,17 @@ class NodeTree(NodeProcess):
         members = self.members()
         done = {member.pid for member in members if member.state == "stopped" and member.pid in self._held}
         waiting = {member.pid for member in members} - done
-        due = [member.pid for member in members if member.pid in waiting and member.parent not in waiting]
-        self._held.update(dict.fromkeys(due))
+        next_level = (member for member in members if member.pid in waiting and member.parent not in waiting)
+        due = [member.pid for member in next_level if not self._may_block_parent(member)]
+        self._held = dict.fromkeys(due, time.monotonic()) | self._held
         process_tree.hold(due)
         # A process may have forked between the listing and its stop.
         return bool(done) and not waiting and {member.pid for member in self.members()} <= done
+
+    def _may_block_parent(self, child: ProcessInfo) -> bool:
+        """Return whether a thread may be waiting for a child in `vfork`. After `STOP_S`, it must wait for the disk."""
+        is_recent = time.monotonic() < self._held.get(child.parent, -math.inf) + process_tree.STOP_S
+        return child.forked and is_recent and not process_tree.stays_stopped(child.parent)
 
     def resume(self) -> None:
         """Continue every process, children first."""

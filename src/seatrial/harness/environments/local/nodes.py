@@ -495,7 +495,7 @@ class Nodes(NodeGroup):
         """
         if self.node_state(node).state == "paused":
             await self.resume(node)
-        await self._local.prepare_signal(node, self._node(node).stop_signal)
+        await self._local.prepare_stop(node)
         return await self._end(node, self._node(node).stop_signal, timeout)
 
     async def _end(self, node: int, number: signal.Signals, timeout: float) -> ExitReport:

@@ -158,7 +158,7 @@ def has_stopped(pid: int) -> bool:
     return all(stat.rpartition(b")")[2].split()[0] in b"TtZX" for stat in stats)
 
 
-def _stays_stopped(pid: int) -> bool:
+def stays_stopped(pid: int) -> bool:
     """Return whether a process has stopped, and its tracer is not about to continue it, as after a fork."""
     if not has_stopped(pid):
         return False
@@ -182,7 +182,7 @@ async def all_stopped(find: Callable[[], Awaitable[list[int]]]) -> AsyncIterator
             for pid in pids:
                 with suppress(ProcessLookupError):
                     stack.enter_context(briefly_stopped(pid))
-                while not _stays_stopped(pid) and time.monotonic() < deadline:
+                while not stays_stopped(pid) and time.monotonic() < deadline:
                     await asyncio.sleep(0.001)
         yield
 

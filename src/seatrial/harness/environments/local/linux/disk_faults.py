@@ -310,7 +310,10 @@ class DiskCalls:
 
     @asynccontextmanager
     async def unguarded(self, node: int, pid: int) -> AsyncIterator[None]:
-        """Let another tracer attach to the `family` of a node's process during the block, and stop the guarded ones."""
+        """Let another tracer attach to the `family` of a node's process during the block, and stop the guarded ones.
+
+        The blocks of one node must not overlap.
+        """
 
         async def guarded() -> list[int]:
             processes: list[int] = (await self.ask(node, "guarded", processes=family(pid)))["processes"]

@@ -34,9 +34,10 @@ DRAIN_S = 2.0  # time for blocked writes to drain
 
 
 class _Stall:
-    """The pipe of one fault and the processes that write to it. Its methods block, so they run in a thread."""
+    """The pipe of one fault and the processes that write to it."""
 
-    def __init__(self, pid: int, pipe: Path) -> None:
+    def __init__(self, pid: int, pipe: Path, untraced: Callable[[], AbstractAsyncContextManager[None]]) -> None:
+        self._untraced = untraced
         self._pid = pid
         self._pipe = pipe
         self._log = os.devnull  # The file that receives the content of the pipe.
@@ -48,12 +49,16 @@ class _Stall:
     def unread_bytes(self) -> int:
         return int.from_bytes(fcntl.ioctl(self._reader, termios.FIONREAD, bytes(4)), sys.byteorder)
 
-    def begin(self) -> None:
+    async def begin(self) -> None:
         """Redirect the stdout and stderr of each process to the unread pipe, if they currently go to a file.
 
         Output that goes to another pipe or a socket is left alone. It stalls when the process that reads it stalls.
         """
         fcntl.fcntl(self._reader, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+        async with self._untraced():
+            await asyncio.to_thread(self._redirect_all)
+
+    def _redirect_all(self) -> None:
         for process in family(self._pid):
             try:
                 with unless_gone(process):
@@ -75,7 +80,7 @@ class _Stall:
         finally:
             tracee.call(CLOSE, pipe)
 
-    def end(self) -> None:
+    async def end(self) -> None:
         """Restore the outputs, and copy the content of the pipe and the blocked writes to the log."""
         with ExitStack() as stack:
             stack.callback(os.close, self._reader)
@@ -83,13 +88,24 @@ class _Stall:
             log = stack.enter_context(Path(self._log).open("ab", buffering=0))
             deadline = time.monotonic() + DRAIN_S
             # A process that was forked during the fault has inherited the pipe, and would get SIGPIPE later.
-            while not self._drain(log) and time.monotonic() < deadline:
-                for process in family(self._pid):
-                    with unless_gone(process):
-                        if self._stalled_outputs(process):
-                            with_tracee(process, self._restore)
-                            deadline = time.monotonic() + DRAIN_S
-                time.sleep(0.001)
+            while not await asyncio.to_thread(self._drain, log) and time.monotonic() < deadline:
+                if await asyncio.to_thread(self._stalled_processes):
+                    async with self._untraced():
+                        await asyncio.to_thread(self._restore_all)
+                    deadline = time.monotonic() + DRAIN_S
+                await asyncio.sleep(0.001)
+
+    def _stalled_processes(self) -> list[int]:
+        stalled = []
+        for process in family(self._pid):
+            with unless_gone(process):
+                stalled += [process] if self._stalled_outputs(process) else []
+        return stalled
+
+    def _restore_all(self) -> None:
+        for process in self._stalled_processes():
+            with unless_gone(process):
+                with_tracee(process, self._restore)
 
     def _stalled_outputs(self, process: int) -> list[int]:
         paths = {output: Path(f"/proc/{process}/fd/{output}") for output in OUTPUTS}
@@ -140,16 +156,11 @@ async def stalled(
     The pipe is a named pipe in `directory`, because a process in another user namespace cannot open the harness's
     descriptors. The processes are traced only within `untraced`, which must keep other tracers away.
     """
-    stall = _Stall(pid, directory.resolve() / f"output-{pid}-{id(counted)}.pipe")
-
-    async def while_untraced(act: Callable[[], None]) -> None:
-        async with untraced():
-            await asyncio.to_thread(act)
-
+    stall = _Stall(pid, directory.resolve() / f"output-{pid}-{id(counted)}.pipe", untraced)
     try:
-        await run_shielded(while_untraced(stall.begin))
+        await run_shielded(stall.begin())
         yield
     finally:
         counted["outputs_unread"] += len(stall.saved)
         counted["bytes_unread"] += stall.unread_bytes()
-        await run_shielded(while_untraced(stall.end))
+        await run_shielded(stall.end())

@@ -39,7 +39,7 @@ class HarmfulHandlers:
         self._installed: dict[int, set[int]] = {}  # the processes that have installed one, by signal
         self._guards: set[int] = set()
         self._has_guard_failed = False
-        self._suspensions = 0
+        self._is_suspended = False
         self._unguarded: set[int] = set()  # the processes that wait for the end of a suspension
 
     def restart(self) -> None:
@@ -66,10 +66,13 @@ class HarmfulHandlers:
         caught = {number for number, pids in self._installed.items() if any(_catches(pid, number) for pid in pids)}
         return sorted(caught - ENDING_SIGNALS)
 
-    def guard_against(self, number: int, processes: Iterable[int]) -> None:
-        """Prepare these processes for a signal. Any that catches it may have inherited a harmful handler."""
+    def guard_for_stop(self, processes: Iterable[int]) -> None:
+        """Prepare these processes for all `ENDING_SIGNALS`, because one may pass a stop on with another signal.
+
+        Any process that catches a signal may have inherited a harmful handler.
+        """
         for pid in processes:
-            if number in self._installed and _catches(pid, number):
+            if any(_catches(pid, number) for number in ENDING_SIGNALS & self._installed.keys()):
                 self._guard(pid)
 
     def is_exposed(self) -> bool:
@@ -82,19 +85,19 @@ class HarmfulHandlers:
 
     def suspend(self, processes: Iterable[int]) -> None:
         """End the guards of these processes until `resume`, because a process can have only one tracer."""
-        self._suspensions += 1
+        self._is_suspended = True
         self._unguarded.update(self.guarded(processes))
         self._end_guards()
 
     def resume(self) -> None:
-        self._suspensions -= 1
+        self._is_suspended = False
         waiting, self._unguarded = self._unguarded, set()
         for pid in waiting:
             self._guard(pid)
 
     def _guard(self, pid: int) -> None:
         self._reap_guards()
-        if self._suspensions:
+        if self._is_suspended:
             self._unguarded.add(pid)
         elif not self._is_guarded(pid):
             if not _has_leak_check(pid) and (guard := fork_guard(pid)):

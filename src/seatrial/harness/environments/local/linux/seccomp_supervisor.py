@@ -318,8 +318,8 @@ class Supervisor:
     def _do_harmful_signals(self, node: SupervisedNode) -> dict[str, list[int]]:
         return {"signals": node.handlers.signals()}
 
-    def _do_guard_against(self, node: SupervisedNode, signal: int, processes: list[int]) -> None:
-        node.handlers.guard_against(signal, processes)
+    def _do_guard_for_stop(self, node: SupervisedNode, processes: list[int]) -> None:
+        node.handlers.guard_for_stop(processes)
 
     def _do_guarded(self, node: SupervisedNode, processes: list[int]) -> dict[str, list[int]]:
         return {"processes": node.handlers.guarded(processes)}

@@ -35,7 +35,10 @@ RESULT_OFFSET: Final = 80  # that of rax
 ERESTARTSYS: Final = 512  # Linux repeats the call unless a handler without SA_RESTART runs.
 ERESTARTNOINTR: Final = 513  # Linux always repeats the call.
 ERESTARTNOHAND: Final = 514  # Linux repeats the call unless any handler runs.
+# Linux fails these waits with EINTR even if no handler runs.
 EPOLL_WAITS: Final = (232, 281)  # epoll_wait and epoll_pwait, whose fourth argument is the timeout
+SEMOP: Final = 65
+TIMEOUT_POINTERS: Final = {128: 2, 208: 4, 220: 3, 441: 3}  # of sigtimedwait, io_getevents, semtimedop and epoll_pwait2
 WAKING: Final = frozenset({signal.SIGCHLD, signal.SIGTERM})
 FILTERED: Final = frozenset(FOR_GUARDING.values())
 
@@ -131,12 +134,21 @@ def _undo_interruption(thread: int) -> None:
     registers = ctypes.create_string_buffer(REGISTERS.size)
     call_libc("ptrace", GET_REGISTERS, thread, 0, registers)
     fourth, sixth, fifth, result, third, second, first, number = REGISTERS.unpack(registers.raw)
+    arguments = [first, second, third, fourth, fifth, sixth]
     if result == -ERESTARTSYS and number in FILTERED:
-        if not Call(thread, number, [first, second, third, fourth, fifth, sixth], _open_memory).would_wait():
+        if not Call(thread, number, arguments, _open_memory).would_wait():
             call_libc("ptrace", POKE_REGISTER, thread, RESULT_OFFSET, -ERESTARTNOINTR)
-    elif result == -errno.EINTR and number in EPOLL_WAITS and ctypes.c_int(fourth).value < 0:
+    elif result == -errno.EINTR and _is_wait_without_timeout(number, arguments):
         # Even an ignored signal wakes a traced thread. A wait with a timeout is not repeated, since it might never end.
         call_libc("ptrace", POKE_REGISTER, thread, RESULT_OFFSET, -ERESTARTNOHAND)
+
+
+def _is_wait_without_timeout(number: int, arguments: list[int]) -> bool:
+    if number in EPOLL_WAITS:
+        return ctypes.c_int(arguments[3]).value < 0
+    if number in TIMEOUT_POINTERS:
+        return not arguments[TIMEOUT_POINTERS[number]]
+    return number == SEMOP
 
 
 def _open_memory(thread: int) -> int:
