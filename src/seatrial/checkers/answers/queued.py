@@ -164,9 +164,13 @@ class QueuedChanges:
         return 0 < settling_ns <= replies.time_ns - queued.change.time_ns and not has_met_fault
 
     def are_all_done(self, replies: Replies) -> bool:
-        """Return whether the changes were done that concern the question of these replies."""
+        """Return whether the changes were done that concern the question of these replies.
+
+        A change without a key concerns only the objects that it has met. Otherwise, no newer twin could show a habit,
+        and one that had expired would cancel its original's difference without a trace.
+        """
         if not self.has_any or self._declared[replies.question.read].has_key:
-            return not self.pending(replies.question.key, replies)
+            return self.is_done(replies.question.key, replies)
         return all(self.is_done(key, replies) for key in self._objects.keys)
 
     def needs_another_reading(self, replies: Replies) -> bool:

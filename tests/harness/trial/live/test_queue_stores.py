@@ -294,6 +294,26 @@ def test_a_slow_purge_does_not_pass_a_write_that_is_lost_after_a_restart(
 
 
 @pytest.mark.parametrize(
+    "case",
+    [
+        QueueCase(ttl_s=4, declares_ttl=False, objects=4, seed=2),
+        QueueCase(work="ages", pace="ticks", work_s=8.26, at_restart="keeps", objects=4, seed=194),
+    ],
+    ids=["it expires without a mark", "a slow purge empties it"],
+)
+def test_a_twin_that_changes_by_itself_after_a_queued_request_does_not_pass_a_lost_write(monkeypatch, case):
+    monkeypatch.setattr(generated_store, "EPISODES", 1)
+    result = queue_store.result_of(LosingWrites(case))
+    assert verdict_of(result) == "UNKNOWN"
+    assert any("some answers differ without a fault" in one.text for one in result.doubts)
+
+
+def test_a_field_that_a_queued_request_changes_in_newer_objects_is_no_finding():
+    result, _ = outcome_of(QueueCase(work="counts", work_s=0.89, at_restart="keeps", objects=4, seed=203))
+    assert not result.problems
+
+
+@pytest.mark.parametrize(
     ("work", "resets", "kept", "verdict"),
     [("", False, 0, "INVALID"), ("", True, 0, "INVALID"), ("ages", False, 0, "INVALID"), ("ages", False, 2, "INVALID")],
     ids=["it removes nothing", "it is only marked so", "it is too quick", "the damage is no loss"],
