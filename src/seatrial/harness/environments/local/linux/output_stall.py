@@ -15,10 +15,9 @@ import termios
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
 
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.linux.ptrace import Tracee, with_tracee
@@ -85,10 +84,9 @@ class _Stall:
         with ExitStack() as stack:
             stack.callback(os.close, self._reader)
             stack.callback(self._pipe.unlink)
-            log = stack.enter_context(Path(self._log).open("ab", buffering=0))
             deadline = time.monotonic() + DRAIN_S
             # A process that was forked during the fault has inherited the pipe, and would get SIGPIPE later.
-            while not await asyncio.to_thread(self._drain, log) and time.monotonic() < deadline:
+            while not await asyncio.to_thread(self._drain) and time.monotonic() < deadline:
                 if await asyncio.to_thread(self._stalled_processes):
                     async with self._untraced():
                         await asyncio.to_thread(self._restore_all)
@@ -123,16 +121,14 @@ class _Stall:
             tracee.call(DUP2, original, output)
             tracee.call(CLOSE, original)
 
-    def _drain(self, log: BinaryIO) -> bool:
-        """Copy the current content of the pipe, and return whether all its writers have closed it."""
-        try:
+    def _drain(self) -> bool:
+        """Copy the current content of the pipe to the log, and return whether all its writers have closed it."""
+        with Path(self._log).open("ab", buffering=0) as log, suppress(BlockingIOError):
             # Limit the reads, so that a process that writes continuously cannot delay the end of the fault forever.
             for _ in range(1000):
                 if not (data := os.read(self._reader, PIPE_BYTES)):
                     return True
                 log.write(data)
-        except BlockingIOError:
-            pass
         return False
 
 
