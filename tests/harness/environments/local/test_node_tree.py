@@ -11,6 +11,7 @@ import pytest
 from seatrial.harness.environments.local import process_tree
 from seatrial.harness.environments.local.node_tree import spawn_tree
 from seatrial.harness.environments.local.process import Processes
+from seatrial.harness.environments.local.subreaper import HAS_CHILDREN_FILES
 
 PROGRAM = """
 import asyncio, os, sys
@@ -30,9 +31,11 @@ async def main():
 
 asyncio.run(main())
 """
-# The thread waits in `vfork` until something opens the pipe for writing.
+# Its first child is an ordinary fork. The thread waits in `vfork` until something opens the pipe for writing.
 SPAWNS_FROM_A_THREAD = """
 import os, threading, time
+if not os.fork():
+    time.sleep(600)
 opening = [(os.POSIX_SPAWN_OPEN, 0, "pipe", os.O_RDONLY, 0)]
 spawn = lambda: os.posix_spawn("/bin/sleep", ["sleep", "600"], {}, file_actions=opening)
 threading.Thread(target=spawn).start()
@@ -54,9 +57,9 @@ async def until(is_true):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+@pytest.mark.skipif(not HAS_CHILDREN_FILES, reason="needs the children of each thread in /proc")
 @pytest.mark.parametrize("does_child_go_on", [True, False])
-def test_a_pause_gives_a_child_time_to_release_the_thread_that_spawns_it(tmp_path, monkeypatch, does_child_go_on):
+def test_a_pause_waits_only_for_a_child_that_blocks_a_thread_of_its_parent(tmp_path, monkeypatch, does_child_go_on):
     monkeypatch.setattr(process_tree, "STOP_S", 60 if does_child_go_on else 0.1)
     os.mkfifo(tmp_path / "pipe")
 
@@ -64,13 +67,14 @@ def test_a_pause_gives_a_child_time_to_release_the_thread_that_spawns_it(tmp_pat
         processes, argv = Processes(lambda process: None), [sys.executable, "-c", SPAWNS_FROM_A_THREAD]
         try:
             tree = spawn_tree(processes, "node 1", argv, environment={}, logs=tmp_path, inherited=(), namespace=())
-            await until(lambda: len(tree.members()) == 2)
+            await until(lambda: len(tree.members()) == 3)
             tree.stop_next()
             await until(lambda: tree.members()[0].state == "stopped")
             tree.stop_next()
+            await until(lambda: tree.members()[1].state == "stopped")
             with (tmp_path / "pipe").open("r+b", buffering=0) if does_child_go_on else nullcontext():
                 await until(tree.stop_next)
-            assert process_tree.has_stopped(tree.pid) == does_child_go_on
+            await until(lambda: process_tree.has_stopped(tree.pid) == does_child_go_on)
         finally:
             await processes.close()
 

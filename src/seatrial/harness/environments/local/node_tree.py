@@ -10,7 +10,6 @@ Invariant: a node is reported as down only after its last process has exited.
 from __future__ import annotations
 
 import contextlib
-import math
 import os
 import signal
 import subprocess
@@ -104,7 +103,8 @@ class NodeTree(NodeProcess):
         self._crashed = False
         self.statuses_after_end: list[int] = []  # of the processes that were seen to exit after `end`
         self._stopping: list[int] = []  # the pidfds of the processes that `end` has asked to stop
-        self._held: dict[int, float] = {}  # the time at which a pause first stopped each process
+        self._held: dict[int, None] = {}
+        self._vfork_deadline = 0.0  # of the current pause
         self._critical: list[ProcessInfo] = []
         super().__init__(name, popen, log_starts, on_exit)
         self.pid = main
@@ -131,22 +131,23 @@ class NodeTree(NodeProcess):
         """Send SIGSTOP to the next level of the process tree, and return whether all processes have stopped.
 
         Call this repeatedly until it returns True. Parents are stopped before their children, because a parent in
-        `vfork` cannot stop until its child has run.
+        `vfork` cannot stop until its child has run. Such children get `STOP_S` in all.
         """
+        if not self._held:
+            self._vfork_deadline = time.monotonic() + process_tree.STOP_S
+        is_patient = time.monotonic() < self._vfork_deadline
         members = self.members()
         done = {member.pid for member in members if member.state == "stopped" and member.pid in self._held}
         waiting = {member.pid for member in members} - done
         next_level = (member for member in members if member.pid in waiting and member.parent not in waiting)
-        due = [member.pid for member in next_level if not self._may_block_parent(member)]
-        self._held = dict.fromkeys(due, time.monotonic()) | self._held
+        due = [member.pid for member in next_level if not (is_patient and self._may_block_parent(member))]
+        self._held.update(dict.fromkeys(due))
         process_tree.hold(due)
         # A process may have forked between the listing and its stop.
         return bool(done) and not waiting and {member.pid for member in self.members()} <= done
 
     def _may_block_parent(self, child: ProcessInfo) -> bool:
-        """Return whether a thread may be waiting for a child in `vfork`. After `STOP_S`, it must wait for the disk."""
-        is_recent = time.monotonic() < self._held.get(child.parent, -math.inf) + process_tree.STOP_S
-        return child.forked and is_recent and not process_tree.stays_stopped(child.parent)
+        return child.parent in self._held and process_tree.may_be_in_vfork(child)
 
     def resume(self) -> None:
         """Continue every process, children first."""

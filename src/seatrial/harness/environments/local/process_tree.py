@@ -152,19 +152,28 @@ def briefly_stopped(pid: int) -> Iterator[None]:
                 send([] if pid in _paused else [pid], signal.SIGCONT)
 
 
-def has_stopped(pid: int) -> bool:
-    """Return whether no thread of a process is left that has not stopped."""
-    stats = filter(None, (read_proc(f"{pid}/task/{thread}/stat") for thread in list_proc(f"{pid}/task")))
+def has_stopped(pid: int, threads: Collection[int] = ()) -> bool:
+    """Return whether these threads of a process, or else all of them, have stopped or exited."""
+    stats = filter(None, (read_proc(f"{pid}/task/{thread}/stat") for thread in threads or list_proc(f"{pid}/task")))
     return all(stat.rpartition(b")")[2].split()[0] in b"TtZX" for stat in stats)
 
 
-def stays_stopped(pid: int) -> bool:
-    """Return whether a process has stopped, and its tracer is not about to continue it, as after a fork."""
-    if not has_stopped(pid):
+def _stays_stopped(pid: int, threads: Collection[int] = ()) -> bool:
+    """Return whether a process `has_stopped`, and its tracer is not about to continue it, as after a fork."""
+    if not has_stopped(pid, threads):
         return False
     tracer = inspect(int((read_proc(f"{pid}/status").partition(b"TracerPid:")[2].split() or [b"0"])[0]))
-    is_tracer_idle = tracer is None or tracer.state == "sleeping"
-    return is_tracer_idle and has_stopped(pid)
+    is_tracer_idle = tracer is None or tracer.state in ("sleeping", "stopped")
+    return is_tracer_idle and has_stopped(pid, threads)
+
+
+def may_be_in_vfork(child: ProcessInfo) -> bool:
+    """Return whether the thread that has forked a child may be unable to stop until that child has called `exec`."""
+    tasks = f"{child.parent}/task"
+    for thread in list_proc(tasks) if child.forked else ():
+        if child.pid in map(int, read_proc(f"{tasks}/{thread}/children").split()):
+            return not _stays_stopped(child.parent, [thread])
+    return False
 
 
 @asynccontextmanager
@@ -182,7 +191,7 @@ async def all_stopped(find: Callable[[], Awaitable[list[int]]]) -> AsyncIterator
             for pid in pids:
                 with suppress(ProcessLookupError):
                     stack.enter_context(briefly_stopped(pid))
-                while not stays_stopped(pid) and time.monotonic() < deadline:
+                while not _stays_stopped(pid) and time.monotonic() < deadline:
                     await asyncio.sleep(0.001)
         yield
 
