@@ -99,3 +99,12 @@ def test_a_skip_and_the_notice_arrive_from_under_the_engine(engine, run_tests, p
 def test_under_the_edition_it_fails(run_tests, pytester):
     (pytester.path / "till.toml").write_text('edition = "0.8"\n' + (CORPUS / "till.toml").read_text())
     run_tests(TESTS, *OPTIONS, "-k", "test_text").assert_outcomes(failed=1)
+
+
+def test_a_crash_counts_if_the_client_notices_it_before_the_node_has_exited(run_tests, pytester):
+    program = pytester.path / "till.py"
+    slow_crash = "os.closerange(3, 256); os.execlp('sh', 'sh', '-c', 'sleep 0.2; kill -ABRT $$')"
+    program.write_text(program.read_text().replace("os.abort()", slow_crash))
+    result = run_tests(TESTS, *OPTIONS, "-k", "test_crash")
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["*node 1*SIGABRT*"])

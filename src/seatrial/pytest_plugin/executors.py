@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import time
 import traceback
 from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
 FRAMES_SHOWN = 6
 CLOSE_TIMEOUT_S = 30.0
 LOOK_TIMEOUT_S = 5.0
+CRASH_WAIT_S = 2.0
+CRASH_POLL_S = 0.05
 
 Start = Callable[[], Coroutine[Any, Any, Any]]
 
@@ -62,6 +65,10 @@ class Executor:
     def sample_statuses(self) -> None:
         """Query and record every node's status."""
         raise NotImplementedError
+
+    def await_crash(self) -> bool:
+        """Return whether a node has crashed. A real node gets some time, since its clients notice a crash first."""
+        return self.cluster.node_checks.has_crashed()
 
     def beside(self) -> None:
         """Keep real processes' event loop running in the background. Call this before synchronous test code runs."""
@@ -155,6 +162,12 @@ class LocalExecutor(Executor):
     def sample_statuses(self) -> None:
         if not self._is_closed:
             self._loop.run(self.cluster.sample_statuses())
+
+    def await_crash(self) -> bool:
+        checks, deadline = self.cluster.node_checks, time.monotonic() + CRASH_WAIT_S
+        while not self._is_closed and not checks.has_crashed() and time.monotonic() < deadline:
+            self._loop.call(asyncio.sleep(CRASH_POLL_S))
+        return checks.has_crashed()
 
     def close(self) -> None:
         self._is_closed = True

@@ -18,16 +18,18 @@ from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.drivers.registry import is_named
 from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.history import OpType
+from seatrial.pytest_plugin.executors import Executor
 from seatrial.pytest_plugin.settings import ClusterRequest
 from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.checking import by_name
 
 
-def needs_edition(wanted: ClusterRequest, cluster: ScenarioCluster, error: BaseException | None) -> bool:
+def needs_edition(wanted: ClusterRequest, executor: Executor, error: BaseException | None) -> bool:
     """Return whether a failure that followed such a call counts only under the edition 0.8."""
+    cluster = executor.cluster
     if not wanted.system_chosen or is_named(wanted.system) or edition_of(cluster.driver).includes(Edition.V0_8):
         return False
-    return not (_is_violation(error) or cluster.node_checks.has_crashed() or _has_lost_values(cluster))
+    return not (_is_violation(error) or _has_lost_values(cluster) or executor.await_crash())
 
 
 def skip(report: pytest.TestReport, item: pytest.Item, call: str, error: BaseException | None) -> str:

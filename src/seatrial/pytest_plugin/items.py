@@ -149,7 +149,7 @@ def _noting_new_calls(item: pytest.Item, running: Running) -> Iterator[None]:
 def _skip_without_edition(report: pytest.TestReport, item: pytest.Item, error: BaseException | None) -> None:
     running, shared = item.stash[RUNNING], item.stash.get(SHARED, None)
     call = running.new_call or (shared.membership_call if shared else "")
-    if call and running.executor and former_skips.needs_edition(running.wanted, running.executor.cluster, error):
+    if call and running.executor and former_skips.needs_edition(running.wanted, running.executor, error):
         _report_warning(item, printable(former_skips.skip(report, item, call, error)))
         notices.attach(report, [printable_line(former_skips.notice_of(item))])
         running.executor.cluster.node_checks.have_failed = True  # A shared cluster is then replaced.
