@@ -16,16 +16,16 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import time
 import traceback
 from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from seatrial import scenario
 from seatrial.harness.cluster.errors import DeadlineExceeded
+from seatrial.harness.scripted.waiting import WaitTimeout, eventually
 from seatrial.pytest_plugin.coverage_support import is_measured
 from seatrial.pytest_plugin.sync_bridge import TestLoop, WithoutAwait
 
@@ -37,7 +37,6 @@ FRAMES_SHOWN = 6
 CLOSE_TIMEOUT_S = 30.0
 LOOK_TIMEOUT_S = 5.0
 CRASH_WAIT_S = 2.0
-CRASH_POLL_S = 0.05
 
 Start = Callable[[], Coroutine[Any, Any, Any]]
 
@@ -164,10 +163,10 @@ class LocalExecutor(Executor):
             self._loop.run(self.cluster.sample_statuses())
 
     def await_crash(self) -> bool:
-        checks, deadline = self.cluster.node_checks, time.monotonic() + CRASH_WAIT_S
-        while not self._is_closed and not checks.has_crashed() and time.monotonic() < deadline:
-            self._loop.call(asyncio.sleep(CRASH_POLL_S))
-        return checks.has_crashed()
+        if not self._is_closed:
+            with suppress(WaitTimeout):
+                self._loop.call(eventually(self.cluster.node_checks.has_crashed, CRASH_WAIT_S))
+        return super().await_crash()
 
     def close(self) -> None:
         self._is_closed = True
