@@ -1,4 +1,4 @@
-"""An object that has less than its twins is a finding, unless a purge that preceded it can have reached it."""
+"""An object that differs from its twins is a finding, unless a purge that preceded it can have reached it."""
 
 import pytest
 from tests.checkers.answers.logs import Log, rows
@@ -51,6 +51,14 @@ def test_a_loss_is_undecided_if_the_purge_can_have_caused_it_and_otherwise_a_fin
     assert log.comparison.twins.possibly_purged == ([] if errors else ["n200"])
 
 
+@pytest.mark.parametrize(("left", "errors"), [(rows(1, 2, 2), set()), (rows(1, 2), ROWS), (rows(), ROWS)])
+def test_a_gain_is_undecided_only_if_the_queued_change_adds_to_a_twin_too(left, errors):
+    log = after_purge(Life(last=rows(1, 2, 2)))
+    repeat_purge(log, left, SLOW_S)
+    assert concluded(log) == errors
+    assert log.comparison.twins.possibly_purged == ([] if errors else ["n200"])
+
+
 def test_a_loss_that_too_few_twins_have_shown_leaves_no_doubt():
     log = after_purge(EMPTIED, TWINS_MIN - 1)
     repeat_purge(log, rows(), SLOW_S)
@@ -59,10 +67,10 @@ def test_a_loss_that_too_few_twins_have_shown_leaves_no_doubt():
 
 @pytest.mark.parametrize(
     ("life", "keys"),
-    [(EMPTIED, ["n200"]), (Life(), []), (Life(last=rows(1, 2, 2)), []), (Life(first=rows(7), last=rows()), [])],
+    [(EMPTIED, ["n200"]), (Life(), []), (Life(last=rows(1, 2, 2)), ["n200"]), (Life(first=rows(7), last=rows()), [])],
     ids=["a loss", "no difference", "a gain", "unlike its twins before the fault"],
 )
-def test_a_purge_is_sent_again_only_for_a_credible_loss(life, keys):
+def test_a_purge_is_sent_again_only_for_a_credible_difference(life, keys):
     assert [one.question.key for one in after_purge(life).comparison.twins.pending_mismatches()] == keys
 
 

@@ -109,7 +109,7 @@ def _not_decided_by_queue_twin(read: str) -> str:
 
 def _not_decided_by_twins(key: str) -> str:
     return (
-        f"not decided: whether {key} has less than new objects with the same changes because of a fault, or because "
+        f"not decided: whether {key} differs from new objects with the same changes because of a fault, or because "
         "an earlier change that was answered with 202 took effect late; declare settles_within in the reads"
     )
 

@@ -263,9 +263,13 @@ class LateEffects:
         return effects != {DELETES} and is_like_twin(mismatch, answers, habits)
 
     def _changes_done(self, mismatch: Mismatch) -> int:
-        """Return the number of an object's changes up to the last that was done. Those explain nothing on a twin."""
+        """Return the number of an object's changes up to the last that was done. Those explain nothing on a twin.
+
+        The object may have got further changes since the mismatch. They must not undo its explanation.
+        """
         key = mismatch.question.key
-        are_done = (self._is_change(one) and one not in mismatch.pending[key] for one in self._objects.changes(key))
+        changes = [one for one in self._objects.changes(key) if one.time_ns <= mismatch.replies.time_ns]
+        are_done = (self._is_change(one) and one not in mismatch.pending[key] for one in changes)
         return max((count for count, is_done in enumerate(are_done, 1) if is_done), default=0)
 
     def ages_for_controls(self, mismatch: Mismatch) -> dict[str, int]:

@@ -9,8 +9,8 @@ Two objects also differ for harmless reasons, such as random ids. Further twins 
 *reference*: an older object, as it was before it met any fault.
 
 A queued change without a key, such as a purge, may reach an object that was created after its request, and be over
-before the twins exist. So an object that has less than its twins is no finding if `late_effects` explains that. It is
-no pass either, because a recovery that loses the next write leaves an object with less too. That experiment
+before the twins exist. So an object that differs from its twins is no finding if `late_effects` explains that. It is
+no pass either, because a recovery that loses the next write may leave the same difference. That experiment
 sends the change again, to all objects, which can then have no twins. If none has had one, the run is no pass.
 
 Invariant: a difference counts only if all twins show it, and if they equalled the original before the fault.
@@ -26,7 +26,6 @@ from functools import cache
 from typing import Final
 
 from seatrial.checkers.answers import twin_rules
-from seatrial.checkers.answers.effects import is_loss
 from seatrial.checkers.answers.fields import IsExcused, field_of
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, listed, not_compared
 from seatrial.checkers.answers.log import ChangeOutcome, Question, Reading, Responded, Retried, Twinned
@@ -110,14 +109,18 @@ class Twins:
             original.was_delayed = [one.step.timing for one in original.later_responses] == [Timing.DURING]
         return original
 
+    @property
+    def waits_for_queue(self) -> bool:
+        """Whether every read declares the time after which a queued change is done."""
+        return all(read.declared.settles_within for read in self.reads.values())
+
     def _can_repeat_changes(self, timeline: Timeline) -> bool:
         """Return whether an object has got only its own logged changes, and no fault has met one in a queue."""
         if self._objects.keyless_changes(timeline.key) or not timeline.is_complete:
             return False
         if not any(one.is_queued for one in self._objects.changes(timeline.key)):
             return True
-        waits_for_queue = all(read.declared.settles_within for read in self.reads.values())
-        return waits_for_queue and all(one.step.timing is Timing.BEFORE for one in timeline.responses)
+        return self.waits_for_queue and all(one.step.timing is Timing.BEFORE for one in timeline.responses)
 
     def as_reference(self, key: str) -> Original | None:
         """Return an object of an earlier episode as it was when it was first read, before it met any fault."""
@@ -236,7 +239,7 @@ class Twins:
         return bool(mismatches) and all(map(self._late_effects.is_explained_by_twin, mismatches))
 
     def _possible_purge(self, original: Original) -> list[Mismatch]:
-        """Return how it differs from its youngest twin, if it has less and changes were pending at its baseline."""
+        """Return how it differs from its youngest twin, if changes were pending at its baseline."""
         if not (any(original.pending.values()) and self.differences(original)):
             return []
         mismatches: list[Mismatch] = []
@@ -245,7 +248,7 @@ class Twins:
                 since = original.baseline.replies[difference.operation].position
                 found = _mismatches(original, difference)
                 mismatches += (replace(one, since=since, pending={original.key: changes}) for one in found)
-        return mismatches if any(is_loss(one, self.reads[one.question.read]) for one in mismatches) else []
+        return mismatches
 
     def missing_partial_twins(self, original: Original) -> list[tuple[int, ...]]:
         """Return the changes to omit from each partial twin that it still needs."""

@@ -112,6 +112,24 @@ class QueueCase:
             seed=seed,
         )
 
+    @classmethod
+    def drawn_with_purges(cls, seed):
+        """Return a case whose request without a key changes all lists. In the odd seeds, a restart replays it."""
+        rng = random.Random(seed)
+        pace = rng.choice(("", "ticks", "lists", "rows"))
+        is_per_item = pace in ("lists", "rows")
+        return cls(
+            damage="replays" if seed % 2 else "",
+            work="ages" if seed % 2 else rng.choice(("ages", "trims", "counts")),
+            pace=pace,
+            work_s=round(rng.uniform(0.01, 0.3 if is_per_item else 6), 2),
+            row_age_s=rng.choice((1.2, 4, 7)),
+            changes=tuple(rng.sample(OPTIONAL_CHANGES, rng.randint(0, 2))),
+            at_restart=rng.choice(("drains", "keeps")),
+            objects=rng.choice((None, 4, 4)),
+            seed=seed,
+        )
+
 
 class QueueStore(Store):
     def __init__(self, settings):
@@ -126,6 +144,8 @@ class QueueStore(Store):
     def restart(self, episode):
         self._apply_queue(until=now())
         unaltered = deepcopy(self.lists)
+        # To run a purge that is still in the queue is no damage.
+        is_early_work = self.settings.damage == "replays" and any(name == "maintain" for _, name, *_ in self.queue)
         if self.settings.at_restart == "drains":
             self._apply_queue(until=float("inf"))
         elif self.settings.at_restart == "drops":
@@ -133,7 +153,8 @@ class QueueStore(Store):
         for key in sorted(self.maintained & self.lists.keys()):
             sound = deepcopy(self.lists[key])
             self._damage_list(key)
-            if self.lists.get(key) != sound and self._shown.get(key) == sound == unaltered.get(key):
+            was_shown = self._shown.get(key) == sound == unaltered.get(key)
+            if self.lists.get(key) != sound and was_shown and not is_early_work:
                 self._damaged.add(key)
         for key in sorted(self.maintained & self._dropped.keys() - self.lists.keys()):
             if self.settings.damage == "revives":

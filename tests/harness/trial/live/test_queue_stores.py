@@ -4,6 +4,7 @@ Set SEATRIAL_TEST_STORES=5000 to try more generated stores than usual.
 """
 
 import asyncio
+import math
 import os
 from dataclasses import replace
 
@@ -143,6 +144,29 @@ def test_generated_stores_that_rightly_remove_data_get_the_right_verdict(first):
     assert not list(filter(None, map(complaint_about, cases)))
 
 
+def complaint_about_purge(case):
+    """Return what is wrong with a verdict. A replay can look like a purge that ends late, unless its time is known."""
+    result, has_served_damage = outcome_of(case)
+    if not case.damage:
+        return result.problems and f"a sound store is INVALID: {case}"
+    if has_served_damage and verdict_of(result) == "VALID" and "queued changes" not in omitted(result):
+        return f"a replay is VALID, and its objects count as compared: {case}"
+    if case.pace in ("lists", "rows"):  # These have no fixed time to declare.
+        return None
+    declared = replace(case, settles_within=case.work_s + 0.1)
+    result, has_served_damage = outcome_of(declared)
+    return has_served_damage and not result.problems and f"a replay is no finding: {declared}"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("episodes", [1, 2])
+@pytest.mark.parametrize("first", range(0, STORES // 2, SLICE))
+def test_generated_stores_with_a_purge_get_the_right_verdict(monkeypatch, first, episodes):
+    monkeypatch.setattr(generated_store, "EPISODES", episodes)
+    cases = map(QueueCase.drawn_with_purges, range(first, first + SLICE))
+    assert not list(filter(None, map(complaint_about_purge, cases)))
+
+
 @pytest.mark.parametrize(
     "case",
     [
@@ -263,11 +287,53 @@ def test_a_purge_is_not_sent_again_for_an_object_that_already_differed_before_th
     assert not any("repeated a change without a key" in one.text for one in result.not_tested)
 
 
-def test_a_lost_write_does_not_wait_longer_than_a_queued_change_can_have_taken(monkeypatch):
+class TickAfterRestart(QueueStore):
+    """Purges every `work_s`. The first tick comes just after the first change that follows a restart."""
+
+    has_restarted, first_tick = False, None
+
+    def restart(self, episode):
+        super().restart(episode)
+        self.has_restarted = True
+
+    def _paced_steps(self):
+        if self.first_tick is None:
+            return [(math.inf, None, None)]
+        ticks = math.ceil((now() - self.first_tick) / self.settings.work_s)
+        return [(self.first_tick + ticks * self.settings.work_s, None, None)]
+
+    async def change(self, name, client, key, arguments):
+        if self.has_restarted and self.first_tick is None:
+            self.first_tick = now() + 0.1
+            self.queue = [(self.first_tick, *change) for _, *change in self.queue]
+        return await super().change(name, client, key, arguments)
+
+
+@pytest.mark.parametrize(("work", "work_s"), [("ages", 60), ("counts", 10)])
+def test_a_slow_timer_that_reaches_an_object_before_its_twins_exist_is_no_finding(monkeypatch, work, work_s):
     monkeypatch.setattr(generated_store, "EPISODES", 1)
-    record = record_of(LosingWrites(QueueCase(has_engine=True, objects=4, seed=13)))
-    assert verdict_of(judge(record, Checks())) == "INVALID"
-    assert max(one.time_ns for one in record.observed.claims.operations.log if isinstance(one, Change)) < 30e9
+    case = QueueCase(work=work, pace="ticks", work_s=work_s, at_restart="keeps", objects=4, seed=13)
+    result = queue_store.result_of(TickAfterRestart(case))
+    assert verdict_of(result) == "UNKNOWN"
+    assert any("differs from new objects" in one.text for one in result.doubts)
+
+
+@pytest.mark.parametrize(
+    "case",
+    [QueueCase(work_s=0, objects=4, seed=13), QueueCase(settles_within=1, objects=4, seed=13)],
+    ids=["answered with 200", "answered with 202, and its time is declared"],
+)
+@pytest.mark.parametrize(("kind", "verdict"), [(QueueStore, "VALID"), (LosingWrites, "INVALID")])
+def test_objects_get_their_twins_before_the_next_change_without_a_key(case, kind, verdict):
+    result = queue_store.result_of(kind(case))
+    assert verdict_of(result) == verdict
+    assert total(result.established, CountKind.TWINS_COMPARED, "") > 0
+
+
+def test_a_difference_stays_explained_when_its_object_gets_further_changes(monkeypatch):
+    monkeypatch.setattr(generated_store, "EPISODES", 1)
+    case = QueueCase(work="counts", pace="ticks", work_s=2.8, at_restart="keeps", objects=4, seed=119)
+    assert not outcome_of(case)[0].problems
 
 
 @pytest.mark.parametrize("work_s", [0.01, 0.7])
