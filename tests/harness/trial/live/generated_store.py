@@ -120,6 +120,7 @@ def now():
 
 class Store:
     fault, traits = "kill", None  # of each episode
+    load = 0  # the requests that an ordinary client sends before each episode
 
     def __init__(self, case):
         self.case, self.habits = case, case.habits
@@ -315,6 +316,12 @@ def method_of(function):
     return send
 
 
+async def _send_load(client, requests, length):
+    for _ in range(length):
+        await client.perform(requests.next(0))
+    await client.close()
+
+
 async def _run(store):
     case = store.case
     nodes = [Node(id=node) for node in range(1, case.nodes + 1)]
@@ -327,7 +334,7 @@ async def _run(store):
     if case.watch_s:
         workload.look_for_habits(case.watch_s)
     await workload.setup(nodes, timeout=5)
-    workload.generator(Rng(case.seed))
+    requests = workload.generator(Rng(case.seed))
     collected = Collected(recorder=Recorder(RealClock()))
     poll = StatusPoll(store, lambda sample: None, collected.recorder.now_ns)
     parts = {"cluster": store, "workloads": [workload], "endpoints": nodes, "collected": collected, "poll": poll}
@@ -336,6 +343,8 @@ async def _run(store):
     faults = []
 
     async def has_run(episode):
+        if store.load:
+            await _send_load(workload.client(nodes, 0, Rng(case.seed)), requests, store.load)
         await checks.operations.prepare_episode()
         await asyncio.sleep(1)
         fields = {"type": "inject", "id": len(faults) // 2, "fault": store.fault, "description": ""}

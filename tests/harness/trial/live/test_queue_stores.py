@@ -454,6 +454,27 @@ def test_maintenance_that_a_restart_completes_explains_only_what_it_does_to_a_tw
     assert damage or "queued changes" in omitted(result)
 
 
+@pytest.mark.parametrize(("forgets", "verdict"), [(False, "VALID"), (True, "INVALID")])
+def test_older_objects_are_compared_if_the_newest_are_stuck_in_the_queue(monkeypatch, forgets, verdict):
+    class Flooded(QueueStore):
+        """Falls behind after its first lists. The load also sends changes without a key, which concern those."""
+
+        load, has_restarted = 200, False
+
+        async def change(self, name, client, key, arguments):
+            is_flooded = len(self.lists) >= 3 and not self.has_restarted
+            self.settings = replace(self.settings, delay_s=1000 if is_flooded else 1e-6)
+            return await super().change(name, client, key, arguments)
+
+        def restart(self, episode):
+            self.has_restarted = True
+            if forgets:
+                self.lists.clear()
+
+    monkeypatch.setattr(generated_store, "EPISODES", 1)
+    assert verdict_of(queue_store.result_of(Flooded(QueueCase(objects=None)))) == verdict
+
+
 def test_a_cohort_does_not_wait_for_changes_that_show_at_once():
     class Rows(Documents):
         async def change(self, name, client, key, value):

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Final
 
 from seatrial.checkers.answers.actions import Read
@@ -292,9 +292,18 @@ class CohortCheck:
             await self._watch.take_baseline(self.cohort.keys)
         elif requests.withholds_keyless:
             requests.retire_keys()
-            await self._watch.take_baseline(requests.keys[-OLD_KEYS:])
+            await self._watch.take_baseline(self._keys_after_keyless_changes())
         elif self._log.settings.expects_replication:
             await self._watch.take_baseline(self.cohort.keys)
+
+    def _keys_after_keyless_changes(self) -> list[str]:
+        """Return the newest keys. The load may have left those in a queue, so older objects then join them."""
+        keys = self._requests.keys
+        older, newest = keys[:-OLD_KEYS], keys[-OLD_KEYS:]
+        if not any(map(self._planner.is_awaiting_queue, newest)):
+            return newest
+        existing = filterfalse(self._planner.is_missing, reversed(older))
+        return [*islice(existing, OLD_KEYS), *newest]
 
     async def _read_with_load(self, old_keys: int) -> None:
         """Retire the load's keys. Read the cohort, and samples of the keys since the last check and of the others."""
