@@ -18,6 +18,7 @@ from tests.harness.environments.local.test_seccomp_supervisor import opened
 from seatrial.harness.environments.local.linux import output_stall
 from seatrial.harness.environments.local.linux.disk_faults import cannot_attach, unavailable
 from seatrial.harness.environments.local.linux.ptrace import GETPID, with_tracee
+from seatrial.harness.environments.local.linux.seccomp_exec import PR_SET_PTRACER
 from seatrial.harness.environments.local.process_tree import briefly_stopped
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(unavailable() or cannot_attach()), reason="needs ptrace")]
@@ -28,6 +29,32 @@ WAITING += ["read-empty-pipe"]
 IMMEDIATE = ["write", "pwrite", "fsync", "ftruncate", "create", "rename", "mkdir", "unlink-missing", "write-closed"]
 IMMEDIATE += ["write-pipe", "write-full-pipe-nonblocking", "write-socket", "open-fifo-nonblocking", "sigaction"]
 CATCHES = "signal.signal(signal.SIGUSR1, print)"
+# It exits with 2 if it is not traced, and with 3 if the leak check of its child fails.
+CHECKS_FOR_LEAKS = """
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/wait.h>
+#include <unistd.h>
+static void ignore(int number) {}
+static void demand_tracer(void) {
+    char line[256];
+    int tracer = 0;
+    FILE *status = fopen("/proc/self/status", "r");
+    while (fgets(line, sizeof line, status)) sscanf(line, "TracerPid: %d", &tracer);
+    fclose(status);
+    if (!tracer) _exit(2);
+}
+int main(void) {
+    int status;
+    sigaction(SIGUSR1, &(struct sigaction){.sa_handler = ignore}, 0);
+    demand_tracer();
+    if (!fork()) exit(0);
+    if (wait(&status) < 0 || status) _exit(3);
+    demand_tracer();
+    for (int block = 0; block < 100 * LEAKS; block++) *(volatile char *)malloc(1) = 0;
+}
+"""
 
 
 def start(bench, argv, *, guarded=True):
@@ -211,18 +238,28 @@ os.mkdir(str(ctypes.CDLL(None).epoll_wait(epoll.fileno(), ctypes.create_string_b
     asyncio.run(run())
 
 
-def test_a_program_with_a_leak_check_gets_no_guard(tmp_path):
-    source = (
-        "#include <signal.h>\nvoid f(int n) {}\nint main() { sigaction(10, &(struct sigaction){.sa_handler = f}, 0); }"
-    )
-    command = ["cc", "-fsanitize=address", "-xc", "-", "-o", str(tmp_path / "program")]
-    if subprocess.run(command, input=source, text=True, timeout=120).returncode:
+@pytest.mark.parametrize("leaks", [False, True])
+def test_a_program_with_a_leak_check_is_guarded_until_that_check(tmp_path, leaks):
+    command = ["cc", "-fsanitize=address", f"-DLEAKS={leaks:d}", "-xc", "-", "-o", str(tmp_path / "program")]
+    if subprocess.run(command, input=CHECKS_FOR_LEAKS, text=True, timeout=120).returncode:
         pytest.skip("the compiler has no AddressSanitizer")
 
     async def run():
         async with opened(tmp_path) as bench:
             node = start(bench, [str(tmp_path / "program")])
-            assert await asyncio.wait_for(node.wait(), 60) == 0, node.log_tail()
+            assert await asyncio.wait_for(node.wait(), 60) == leaks, node.log_tail()
+            assert ("byte(s) leaked" in node.log_tail()) == leaks
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(("tracer", "is_traced"), [("os.getppid()", False), ("ctypes.c_long(-1)", True), ("0", True)])
+def test_a_process_loses_its_guard_only_to_a_tracer_that_it_names(tmp_path, tracer, is_traced):
+    async def run():
+        async with opened(tmp_path) as bench:
+            names = f"import ctypes; ctypes.CDLL(None).prctl({PR_SET_PTRACER}, {tracer}, 0, 0, 0)"
+            node = await started(bench, f"{CATCHES}; {names}")
+            assert bool(tracer_of(node.pid)) == is_traced
 
     asyncio.run(run())
 

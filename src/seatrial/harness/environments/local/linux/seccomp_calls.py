@@ -320,6 +320,11 @@ class Call:
         handler, flags = HANDLER_AND_FLAGS.unpack(self._memory((self.arguments[1], HANDLER_AND_FLAGS.size)))
         return handler, flags
 
+    def names_a_tracer(self) -> bool:
+        """Return whether a call of `prctl` permits one particular process to trace the caller."""
+        option, tracer = (ctypes.c_int(argument).value for argument in self.arguments[:2])
+        return option == seccomp_exec.PR_SET_PTRACER and tracer > 0
+
     def would_wait(self) -> bool:
         """Return whether this call would now wait for another process, as a write to a full pipe does."""
         first, second, third, *_ = self.arguments

@@ -28,6 +28,7 @@ ARM64 = {
     "mmap": 222, "close": 57, "io_setup": 0, "read": 63, "pread64": 67, "readv": 65, "preadv": 69, "preadv2": 286,
     "getdents64": 61, "fstat": 80, "newfstatat": 79, "statx": 291, "faccessat": 48, "seccomp": 277,
     "utimensat": 88, "fchownat": 54, "fchown": 55, "mknodat": 33, "readlinkat": 78, "rt_sigaction": 134,
+    "prctl": 167,
 }
 # fmt: on
 
@@ -72,11 +73,12 @@ LOOKUPS = _native({
 })
 # fmt: on
 FOR_FAULTS = WRITES | SYNCS | OPENS | NAMES | ASYNCHRONOUS
-FOR_GUARDING = FOR_FAULTS | _native({"rt_sigaction": 13})
+FOR_GUARDING = FOR_FAULTS | _native({"rt_sigaction": 13, "prctl": 157})
 FOR_CONFINEMENT = OPENS | NAMES | ATTRIBUTES | UNRECORDED | LINK_READS | _native({"truncate": 76})
 FOR_RECORDING = FOR_FAULTS | FOR_CONFINEMENT | _native({"mmap": 9, "close": 3, "io_uring_setup": 425, "io_setup": 206})
 MAP_SHARED = 1
 ANY_BIT = 0xFFFFFFFF
+PTRACER_BIT = 0x08000000  # Of all options of `prctl`, only PR_SET_PTRACER has this bit.
 CREATING = {"open": (1, os.O_TRUNC | os.O_CREAT), "openat": (2, os.O_TRUNC | os.O_CREAT)}
 WRITING_FLAGS = os.O_TRUNC | os.O_CREAT | os.O_WRONLY | os.O_RDWR
 WRITING = {"open": (1, WRITING_FLAGS), "openat": (2, WRITING_FLAGS)}
@@ -84,7 +86,7 @@ WRITING = {"open": (1, WRITING_FLAGS), "openat": (2, WRITING_FLAGS)}
 # mask.
 SCOPES = {
     "faults": (FOR_FAULTS, CREATING),
-    "guarded": (FOR_GUARDING, {**CREATING, "rt_sigaction": (1, ANY_BIT)}),
+    "guarded": (FOR_GUARDING, {**CREATING, "rt_sigaction": (1, ANY_BIT), "prctl": (0, PTRACER_BIT)}),
     "confinement": (FOR_CONFINEMENT, WRITING),
     "changes": (FOR_RECORDING, {**WRITING, "mmap": (3, MAP_SHARED)}),
     "reads": (FOR_RECORDING | READS | LOOKUPS, {"mmap": (3, MAP_SHARED)}),

@@ -14,7 +14,6 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from seatrial.engine.blocks.marks import has_any_mark
 from seatrial.harness.environments.local.linux.seccomp_calls import REJECTIONS, Call, status_field
 from seatrial.harness.environments.local.linux.signal_guard import fork_guard
 
@@ -25,7 +24,6 @@ SYNCHRONOUS_SIGNALS: Final = frozenset(
 )
 # Most programs catch one of these. They are sent only to end a process, so it gets its guard only then.
 ENDING_SIGNALS: Final = frozenset({signal.SIGINT, signal.SIGQUIT, signal.SIGTERM})
-LEAK_CHECK_MARKS: Final = (b"__asan_init", b"__lsan_init")  # LeakSanitizer fails in a process that is traced.
 SHELLS: Final = frozenset({"sh", "ash", "dash", "bash", "ksh", "mksh", "zsh", "busybox"})  # They retry after EINTR.
 # The signals that a runtime always catches without SA_RESTART, and that cannot fail a write, by its program's name.
 # Node.js gets its signal only from a debugger. The JVM sends its own only to a thread whose channel has been closed.
@@ -75,6 +73,21 @@ class HarmfulHandlers:
             if any(_catches(pid, number) for number in ENDING_SIGNALS & self._installed.keys()):
                 self._guard(pid)
 
+    def release(self, thread: int) -> None:
+        """End the guard of a process that is about to get a tracer of its own, as for LeakSanitizer's check at exit.
+
+        Of the other processes that this guard has followed, those that have installed a handler get a new one.
+        """
+        guard = _field_of(thread, "TracerPid")
+        if guard not in self._guards:
+            return
+        installers = {pid for pids in self._installed.values() for pid in pids} - {_field_of(thread, "Tgid")}
+        followed = [pid for pid in installers if _field_of(pid, "TracerPid") == guard]
+        self._end_guard(guard)
+        self._has_guard_failed = True
+        for pid in followed:
+            self._guard(pid)
+
     def is_exposed(self) -> bool:
         """Return whether a process may have a harmful handler but no guard, as when the host forbids tracing it."""
         self._reap_guards()
@@ -100,7 +113,7 @@ class HarmfulHandlers:
         if self._is_suspended:
             self._unguarded.add(pid)
         elif not self._is_guarded(pid):
-            if not _has_leak_check(pid) and (guard := fork_guard(pid)):
+            if guard := fork_guard(pid):
                 self._guards.add(guard)
             else:
                 self._has_guard_failed = True
@@ -116,10 +129,13 @@ class HarmfulHandlers:
                 self._has_guard_failed |= status != 0
 
     def _end_guards(self) -> None:
-        while self._guards:
-            guard = self._guards.pop()
-            os.kill(guard, signal.SIGTERM)
-            os.waitpid(guard, 0)
+        for guard in list(self._guards):
+            self._end_guard(guard)
+
+    def _end_guard(self, guard: int) -> None:
+        self._guards.remove(guard)
+        os.kill(guard, signal.SIGTERM)
+        os.waitpid(guard, 0)
 
 
 def _installs_harmful_handler(call: Call, number: int) -> bool:
@@ -130,13 +146,6 @@ def _installs_harmful_handler(call: Call, number: int) -> bool:
         return False
     program = Path(f"/proc/{call.thread}/exe").readlink().name
     return program not in SHELLS and number not in RUNTIME_SIGNALS.get(program, ())
-
-
-def _has_leak_check(pid: int) -> bool:
-    try:
-        return has_any_mark(Path(f"/proc/{pid}/exe"), LEAK_CHECK_MARKS)
-    except (OSError, ValueError):  # It has exited, or its program cannot be read.
-        return False
 
 
 def _catches(pid: int, number: int) -> bool:

@@ -420,6 +420,9 @@ class Supervisor:
         node, call = self._listeners[notification.listener], notification.call
         if call.name == "rt_sigaction":
             node.handlers.add(call)
+        elif call.name == "prctl":
+            if call.names_a_tracer():
+                node.handlers.release(call.thread)
         elif call.name in ASYNCHRONOUS:
             # Reject asynchronous I/O while recording. A program that never gets it falls back to ordinary syscalls.
             if isinstance(node.tracker, LoggingTracker):
