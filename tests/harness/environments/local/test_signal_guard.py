@@ -20,6 +20,7 @@ from seatrial.harness.environments.local.linux.disk_faults import cannot_attach,
 from seatrial.harness.environments.local.linux.ptrace import GETPID, with_tracee
 from seatrial.harness.environments.local.linux.seccomp_exec import PR_SET_PTRACER
 from seatrial.harness.environments.local.process_tree import briefly_stopped
+from seatrial.harness.scripted.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(unavailable() or cannot_attach()), reason="needs ptrace")]
 PYTHON = [sys.executable, "-I", "-S"]
@@ -157,10 +158,12 @@ def test_a_handler_for_any_signal_that_ends_a_process_gets_its_guard_only_at_a_s
         (441, "epoll.fileno(), buffer, 1, None, None, 8"),
         (128, "buffer, None, None, 8"),
         (208, "context, 1, 1, buffer, None"),
+        (232, "epoll.fileno(), buffer, 1, 600_000"),
+        (128, "buffer, None, (ctypes.c_long * 2)(600, 0), 8"),
     ],
-    ids=["epoll_wait", "epoll_pwait2", "sigwaitinfo", "io_getevents"],
+    ids=["epoll_wait", "epoll_pwait2", "sigwaitinfo", "io_getevents", "timed epoll_wait", "sigtimedwait"],
 )
-def test_making_way_for_another_tracer_fails_no_wait_without_a_timeout(tmp_path, number, arguments):
+def test_making_way_for_another_tracer_fails_no_wait(tmp_path, number, arguments):
     statements = f"""
 import ctypes, select, threading
 {CATCHES}
@@ -179,6 +182,56 @@ threading.Thread(target=lambda: (libc.syscall({number}, {arguments}), os.mkdir("
                 pass
             await until(lambda: returned.exists() or sleeps_in_call(node.pid, number))
             assert not returned.exists()
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("handler", [CATCHES, ""], ids=["guarded", "unguarded"])
+def test_a_stall_fails_no_wait_of_the_main_thread(tmp_path, handler):
+    statements = f"""
+import ctypes, select
+{handler}
+epoll = select.epoll()
+os.mkdir("ready")
+ctypes.CDLL(None).epoll_wait(epoll.fileno(), ctypes.create_string_buffer(12), 1, 600_000)
+os.mkdir("returned")
+"""
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            node, returned = await started(bench, statements), bench.data / "returned"
+
+            async def until_settled():
+                await until(lambda: returned.exists() or sleeps_in_call(node.pid, 232))
+
+            await until_settled()
+            async with output_stall.stalled(node.pid, Counter(), tmp_path, lambda: bench.disks.unguarded(1, node.pid)):
+                await until_settled()
+            await until_settled()
+            assert not returned.exists()
+
+    asyncio.run(run())
+
+
+def test_a_thread_whose_write_is_held_does_not_keep_a_guard_from_making_way(tmp_path):
+    statements = f"""
+import threading
+{CATCHES}
+def write():
+    while not os.path.exists("is-held"):
+        time.sleep(0.001)
+    os.write(os.open("file", os.O_WRONLY | os.O_CREAT), b"x")
+threading.Thread(target=write).start()
+"""
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            node = await started(bench, statements)
+            async with bench.disks.hit(1, Counter(), action="hold", on="write", times=1) as held:
+                (bench.data / "is-held").touch()
+                await eventually(held, 60)
+                async with bench.disks.unguarded(1, node.pid):
+                    assert not tracer_of(node.pid)
 
     asyncio.run(run())
 

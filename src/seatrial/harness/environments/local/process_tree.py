@@ -177,11 +177,11 @@ def may_be_in_vfork(child: ProcessInfo) -> bool:
 
 
 @asynccontextmanager
-async def all_stopped(find: Callable[[], Awaitable[list[int]]]) -> AsyncIterator[None]:
+async def all_stopped(find: Callable[[], Awaitable[list[int]]]) -> AsyncIterator[list[int]]:
     """Keep the processes that `find` returns `briefly_stopped` during the block, also those that they fork meanwhile.
 
     `find` must return parents first, because a parent in `vfork` cannot stop until its child has run. A thread that
-    waits for the disk is given `STOP_S` to stop.
+    waits for the disk is given `STOP_S` to stop. Yield the threads that have stopped.
     """
     stopped: set[int] = set()
     deadline = time.monotonic() + STOP_S
@@ -193,7 +193,7 @@ async def all_stopped(find: Callable[[], Awaitable[list[int]]]) -> AsyncIterator
                     stack.enter_context(briefly_stopped(pid))
                 while not _stays_stopped(pid) and time.monotonic() < deadline:
                     await asyncio.sleep(0.001)
-        yield
+        yield [thread for pid in stopped for thread in list_proc(f"{pid}/task") if has_stopped(pid, [thread])]
 
 
 @asynccontextmanager

@@ -312,16 +312,17 @@ class DiskCalls:
     async def unguarded(self, node: int, pid: int) -> AsyncIterator[None]:
         """Let another tracer attach to the `family` of a node's process during the block, and stop the guarded ones.
 
-        The blocks of one node must not overlap.
+        That stop fails none of their waits. The blocks of one node must not overlap.
         """
 
         async def guarded() -> list[int]:
             processes: list[int] = (await self.ask(node, "guarded", processes=family(pid)))["processes"]
             return processes
 
-        async with all_stopped(guarded):
+        async with all_stopped(guarded) as threads:
             try:
                 await self.ask(node, "suspend_guards", processes=family(pid))
+                await run_shielded(asyncio.to_thread(ptrace.repeat_interrupted_waits, threads))
                 yield
             finally:
                 await self.ask(node, "resume_guards")

@@ -70,6 +70,7 @@ class _Stall:
                 raise ClusterError(f"cannot redirect the output of process {process}: {error.strerror}") from error
 
     def _redirect(self, outputs: list[int], tracee: Tracee) -> None:
+        tracee.repeat_interrupted_wait()
         pipe = _open(tracee, str(self._pipe))
         try:
             for output in outputs:
@@ -110,6 +111,7 @@ class _Stall:
         return [output for output, path in paths.items() if path.exists() and path.samefile(self._pipe)]
 
     def _restore(self, tracee: Tracee) -> None:
+        tracee.repeat_interrupted_wait()
         for output in self._stalled_outputs(tracee.pid):
             original = self.saved.get(tracee.pid, {}).get(output)
             # `exec` has closed the saved descriptor.

@@ -14,7 +14,7 @@ import struct
 import subprocess
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache
@@ -25,6 +25,7 @@ import psutil
 
 from seatrial.harness.environments.local.linux.host import call_libc, unsupported_host
 from seatrial.harness.environments.local.linux.vdso import image, mapped, unused
+from seatrial.harness.environments.local.process_tree import unless_gone
 
 T = TypeVar("T")
 
@@ -72,6 +73,13 @@ def with_tracee(pid: int, act: Callable[[Tracee], T]) -> T:
 
     with _tracing, ThreadPoolExecutor(1) as executor:  # the tracer is a thread, and its exit detaches it
         return executor.submit(alone).result()
+
+
+def repeat_interrupted_waits(threads: Iterable[int]) -> None:
+    """Let these stopped threads repeat the waits that the stop has failed with EINTR. Raises OSError."""
+    for thread in threads:
+        with unless_gone(thread):
+            with_tracee(thread, Tracee.repeat_interrupted_wait)
 
 
 class Tracee:

@@ -120,7 +120,6 @@ def _resume(thread: int, status: int) -> None:
         if event == EXEC:  # The new program has no handlers.
             call_libc("ptrace", DETACH, thread, 0, 0)
         elif event == STOP and number != signal.SIGTRAP:  # The process is paused until SIGCONT.
-            _undo_interruption(thread)
             call_libc("ptrace", LISTEN, thread, 0, 0)
         elif event:
             call_libc("ptrace", CONTINUE, thread, 0, 0)
