@@ -29,6 +29,7 @@ NO_SYNC = ('if (unsynced) must(!fdatasync(wal), "sync");', "")
 HANDLER = ("#include <poll.h>", "#include <poll.h>\n#include <signal.h>\nstatic void ignore(int number) {}")
 RECENT = {"written_back_s": 60}  # With this setting, the last write is recent even on a busy host.
 CATCHES_A_SIGNAL = "import signal; signal.signal(signal.SIGUSR1, print)"
+HOW_TO_TRACK = "to track them anyway, give the cluster the flag --track-writes"
 SETS_UP_A_RING = "import ctypes; assert ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)) >= 0"
 NEEDS_PRIVILEGES = """
 if "NoNewPrivs:\\t1" in open("/proc/self/status").read():
@@ -375,7 +376,7 @@ def test_no_other_crash_is_hidden_by_a_restart(tmp_path, crash, options):
 @pytest.mark.parametrize(
     ("prelude", "options", "reason"),
     [
-        (CATCHES_A_SIGNAL, [], "signal 10 without SA_RESTART"),
+        (CATCHES_A_SIGNAL, [], f"signal 10 without SA_RESTART, so tracking could make its writes fail; {HOW_TO_TRACK}"),
         pytest.param(NEEDS_PRIVILEGES, [], "failed to start under the seccomp filter", marks=can_gain_privileges),
         ("", ["--no-track-writes"], "--no-track-writes"),
     ],

@@ -88,5 +88,8 @@ async def _harm_when_ready(cluster: ScenarioCluster) -> str:
     inner = cast(ProcessCluster, cluster._inner)
     for node in cluster.running():
         if signals := await inner.disk_calls().harmful_signals(node):
-            return f"a node catches signal {min(signals)} without SA_RESTART, so tracking could make its writes fail"
+            return (
+                f"a node catches signal {min(signals)} without SA_RESTART, so tracking could make its writes fail; "
+                "to track them anyway, give the cluster the flag --track-writes"
+            )
     return FAILED_TO_START if inner.crashes() else ""
