@@ -18,7 +18,9 @@ from tests.harness.environments.local.test_seccomp_supervisor import opened
 from seatrial.harness.environments.local.linux import output_stall
 from seatrial.harness.environments.local.linux.disk_faults import cannot_attach, unavailable
 from seatrial.harness.environments.local.linux.ptrace import GETPID, with_tracee
+from seatrial.harness.environments.local.linux.seccomp_exec import PR_SET_PTRACER
 from seatrial.harness.environments.local.process_tree import briefly_stopped
+from seatrial.harness.scripted.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(unavailable() or cannot_attach()), reason="needs ptrace")]
 PYTHON = [sys.executable, "-I", "-S"]
@@ -28,6 +30,32 @@ WAITING += ["read-empty-pipe"]
 IMMEDIATE = ["write", "pwrite", "fsync", "ftruncate", "create", "rename", "mkdir", "unlink-missing", "write-closed"]
 IMMEDIATE += ["write-pipe", "write-full-pipe-nonblocking", "write-socket", "open-fifo-nonblocking", "sigaction"]
 CATCHES = "signal.signal(signal.SIGUSR1, print)"
+# It exits with 2 if it is not traced, and with 3 if the leak check of its child fails.
+CHECKS_FOR_LEAKS = """
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/wait.h>
+#include <unistd.h>
+static void ignore(int number) {}
+static void demand_tracer(void) {
+    char line[256];
+    int tracer = 0;
+    FILE *status = fopen("/proc/self/status", "r");
+    while (fgets(line, sizeof line, status)) sscanf(line, "TracerPid: %d", &tracer);
+    fclose(status);
+    if (!tracer) _exit(2);
+}
+int main(void) {
+    int status;
+    sigaction(SIGUSR1, &(struct sigaction){.sa_handler = ignore}, 0);
+    demand_tracer();
+    if (!fork()) exit(0);
+    if (wait(&status) < 0 || status) _exit(3);
+    demand_tracer();
+    for (int block = 0; block < 100 * LEAKS; block++) *(volatile char *)malloc(1) = 0;
+}
+"""
 
 
 def start(bench, argv, *, guarded=True):
@@ -130,10 +158,12 @@ def test_a_handler_for_any_signal_that_ends_a_process_gets_its_guard_only_at_a_s
         (441, "epoll.fileno(), buffer, 1, None, None, 8"),
         (128, "buffer, None, None, 8"),
         (208, "context, 1, 1, buffer, None"),
+        (232, "epoll.fileno(), buffer, 1, 600_000"),
+        (128, "buffer, None, (ctypes.c_long * 2)(600, 0), 8"),
     ],
-    ids=["epoll_wait", "epoll_pwait2", "sigwaitinfo", "io_getevents"],
+    ids=["epoll_wait", "epoll_pwait2", "sigwaitinfo", "io_getevents", "timed epoll_wait", "sigtimedwait"],
 )
-def test_making_way_for_another_tracer_fails_no_wait_without_a_timeout(tmp_path, number, arguments):
+def test_making_way_for_another_tracer_fails_no_wait(tmp_path, number, arguments):
     statements = f"""
 import ctypes, select, threading
 {CATCHES}
@@ -152,6 +182,56 @@ threading.Thread(target=lambda: (libc.syscall({number}, {arguments}), os.mkdir("
                 pass
             await until(lambda: returned.exists() or sleeps_in_call(node.pid, number))
             assert not returned.exists()
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("handler", [CATCHES, ""], ids=["guarded", "unguarded"])
+def test_a_stall_fails_no_wait_of_the_main_thread(tmp_path, handler):
+    statements = f"""
+import ctypes, select
+{handler}
+epoll = select.epoll()
+os.mkdir("ready")
+ctypes.CDLL(None).epoll_wait(epoll.fileno(), ctypes.create_string_buffer(12), 1, 600_000)
+os.mkdir("returned")
+"""
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            node, returned = await started(bench, statements), bench.data / "returned"
+
+            async def until_settled():
+                await until(lambda: returned.exists() or sleeps_in_call(node.pid, 232))
+
+            await until_settled()
+            async with output_stall.stalled(node.pid, Counter(), tmp_path, lambda: bench.disks.unguarded(1, node.pid)):
+                await until_settled()
+            await until_settled()
+            assert not returned.exists()
+
+    asyncio.run(run())
+
+
+def test_a_thread_whose_write_is_held_does_not_keep_a_guard_from_making_way(tmp_path):
+    statements = f"""
+import threading
+{CATCHES}
+def write():
+    while not os.path.exists("is-held"):
+        time.sleep(0.001)
+    os.write(os.open("file", os.O_WRONLY | os.O_CREAT), b"x")
+threading.Thread(target=write).start()
+"""
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            node = await started(bench, statements)
+            async with bench.disks.hit(1, Counter(), action="hold", on="write", times=1) as held:
+                (bench.data / "is-held").touch()
+                await eventually(held, 60)
+                async with bench.disks.unguarded(1, node.pid):
+                    assert not tracer_of(node.pid)
 
     asyncio.run(run())
 
@@ -211,18 +291,28 @@ os.mkdir(str(ctypes.CDLL(None).epoll_wait(epoll.fileno(), ctypes.create_string_b
     asyncio.run(run())
 
 
-def test_a_program_with_a_leak_check_gets_no_guard(tmp_path):
-    source = (
-        "#include <signal.h>\nvoid f(int n) {}\nint main() { sigaction(10, &(struct sigaction){.sa_handler = f}, 0); }"
-    )
-    command = ["cc", "-fsanitize=address", "-xc", "-", "-o", str(tmp_path / "program")]
-    if subprocess.run(command, input=source, text=True, timeout=120).returncode:
+@pytest.mark.parametrize("leaks", [False, True])
+def test_a_program_with_a_leak_check_is_guarded_until_that_check(tmp_path, leaks):
+    command = ["cc", "-fsanitize=address", f"-DLEAKS={leaks:d}", "-xc", "-", "-o", str(tmp_path / "program")]
+    if subprocess.run(command, input=CHECKS_FOR_LEAKS, text=True, timeout=120).returncode:
         pytest.skip("the compiler has no AddressSanitizer")
 
     async def run():
         async with opened(tmp_path) as bench:
             node = start(bench, [str(tmp_path / "program")])
-            assert await asyncio.wait_for(node.wait(), 60) == 0, node.log_tail()
+            assert await asyncio.wait_for(node.wait(), 60) == leaks, node.log_tail()
+            assert ("byte(s) leaked" in node.log_tail()) == leaks
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(("tracer", "is_traced"), [("os.getppid()", False), ("ctypes.c_long(-1)", True), ("0", True)])
+def test_a_process_loses_its_guard_only_to_a_tracer_that_it_names(tmp_path, tracer, is_traced):
+    async def run():
+        async with opened(tmp_path) as bench:
+            names = f"import ctypes; ctypes.CDLL(None).prctl({PR_SET_PTRACER}, {tracer}, 0, 0, 0)"
+            node = await started(bench, f"{CATCHES}; {names}")
+            assert bool(tracer_of(node.pid)) == is_traced
 
     asyncio.run(run())
 
