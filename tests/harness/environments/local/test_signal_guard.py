@@ -30,7 +30,7 @@ WAITING += ["read-empty-pipe"]
 IMMEDIATE = ["write", "pwrite", "fsync", "ftruncate", "create", "rename", "mkdir", "unlink-missing", "write-closed"]
 IMMEDIATE += ["write-pipe", "write-full-pipe-nonblocking", "write-socket", "open-fifo-nonblocking", "sigaction"]
 CATCHES = "signal.signal(signal.SIGUSR1, print)"
-# It exits with 2 if it is not traced, and with 3 if the leak check of its child fails.
+# It exits with 2 if it is not traced, with 3 if its child's leak check fails, and with 4 if that replaces its guard.
 CHECKS_FOR_LEAKS = """
 #include <signal.h>
 #include <stdio.h>
@@ -38,21 +38,22 @@ CHECKS_FOR_LEAKS = """
 #include <sys/wait.h>
 #include <unistd.h>
 static void ignore(int number) {}
-static void demand_tracer(void) {
+static int demand_tracer(void) {
     char line[256];
     int tracer = 0;
     FILE *status = fopen("/proc/self/status", "r");
     while (fgets(line, sizeof line, status)) sscanf(line, "TracerPid: %d", &tracer);
     fclose(status);
     if (!tracer) _exit(2);
+    return tracer;
 }
 int main(void) {
     int status;
     sigaction(SIGUSR1, &(struct sigaction){.sa_handler = ignore}, 0);
-    demand_tracer();
+    int guard = demand_tracer();
     if (!fork()) exit(0);
     if (wait(&status) < 0 || status) _exit(3);
-    demand_tracer();
+    if (demand_tracer() != guard) _exit(4);
     for (int block = 0; block < 100 * LEAKS; block++) *(volatile char *)malloc(1) = 0;
 }
 """
@@ -306,13 +307,13 @@ def test_a_program_with_a_leak_check_is_guarded_until_that_check(tmp_path, leaks
     asyncio.run(run())
 
 
-@pytest.mark.parametrize(("tracer", "is_traced"), [("os.getppid()", False), ("ctypes.c_long(-1)", True), ("0", True)])
-def test_a_process_loses_its_guard_only_to_a_tracer_that_it_names(tmp_path, tracer, is_traced):
+@pytest.mark.parametrize("tracer", ["os.getppid()", "ctypes.c_long(-1)", "0"])
+def test_a_process_that_names_a_tracer_for_its_crashes_keeps_its_guard(tmp_path, tracer):
     async def run():
         async with opened(tmp_path) as bench:
             names = f"import ctypes; ctypes.CDLL(None).prctl({PR_SET_PTRACER}, {tracer}, 0, 0, 0)"
             node = await started(bench, f"{CATCHES}; {names}")
-            assert bool(tracer_of(node.pid)) == is_traced
+            assert tracer_of(node.pid)
 
     asyncio.run(run())
 

@@ -61,45 +61,75 @@ def unavailable() -> str | None:
 
 def with_tracee(pid: int, act: Callable[[Tracee], T]) -> T:
     """Call `act` while the process is stopped, and return its result. Raises OSError, with ESRCH if it has exited."""
-    if reason := unsupported_host():
-        raise OSError(errno.ENOSYS, reason)
 
-    def alone() -> T:
+    def act_on_tracee() -> T:
         tracee = Tracee(pid)
         try:
             return act(tracee)
         finally:
             tracee.detach()
 
-    with _tracing, ThreadPoolExecutor(1) as executor:  # the tracer is a thread, and its exit detaches it
-        return executor.submit(alone).result()
+    return _as_tracer(act_on_tracee)
 
 
 def repeat_interrupted_waits(threads: Iterable[int]) -> None:
     """Let these stopped threads repeat the waits that the stop has failed with EINTR. Raises OSError."""
-    for thread in threads:
-        with unless_gone(thread):
-            with_tracee(thread, Tracee.repeat_interrupted_wait)
+
+    def repeat_each() -> None:
+        for thread in threads:
+            with unless_gone(thread):
+                stopped = StoppedThread(thread)
+                stopped.repeat_interrupted_wait()
+                stopped.detach()
+
+    _as_tracer(repeat_each)
 
 
-class Tracee:
-    """A ptrace-stopped thread that executes system calls on request."""
+def _as_tracer(work: Callable[[], T]) -> T:
+    """Call `work` in a new thread, whose exit detaches it from all that it traces."""
+    if reason := unsupported_host():
+        raise OSError(errno.ENOSYS, reason)
+    with _tracing, ThreadPoolExecutor(1) as executor:
+        return executor.submit(work).result()
+
+
+class StoppedThread:
+    """A ptrace-stopped thread, with its registers."""
 
     def __init__(self, pid: int) -> None:
-        start = _loaded(pid)
         self.pid = pid
-        self._instruction = start + image().index(b"\x0f\x05")
-        self._room = start + unused() + BEHIND_CLOCK
-        self._end = start + len(image())
-        self._page = 0
         self._registers = ctypes.create_string_buffer(REGISTERS_BYTES)
-        self._mask = ctypes.c_uint64()
         _trace(SEIZE, pid, 0, MARK_CALLS)
         _trace(INTERRUPT, pid)
         while (reason := _stopped(pid)) < signal.NSIG:  # It has stopped to receive this signal, which must not be lost.
             _trace(INTERRUPT, pid)
             _trace(CONTINUE, pid, 0, reason)
         _trace(GET_REGISTERS, pid, 0, ctypes.addressof(self._registers))
+
+    def repeat_interrupted_wait(self) -> None:
+        """Let the thread repeat a wait that the stop has failed with EINTR, as it does with `epoll_wait`."""
+        [number] = struct.unpack_from("<q", self._registers, ORIG_RAX)
+        [result] = struct.unpack_from("<q", self._registers, RAX)
+        if result == -errno.EINTR and number >= 0 and number not in (CLOSE, CONNECT):
+            struct.pack_into("<q", self._registers, RAX, -ERESTARTNOHAND)
+
+    def detach(self) -> None:
+        """Restore the registers, and detach."""
+        _trace(SET_REGISTERS, self.pid, 0, ctypes.addressof(self._registers))
+        _trace(DETACH, self.pid)
+
+
+class Tracee(StoppedThread):
+    """A stopped thread that executes system calls on request. It must first read the process's memory mappings."""
+
+    def __init__(self, pid: int) -> None:
+        start = _loaded(pid)
+        super().__init__(pid)
+        self._instruction = start + image().index(b"\x0f\x05")
+        self._room = start + unused() + BEHIND_CLOCK
+        self._end = start + len(image())
+        self._page = 0
+        self._mask = ctypes.c_uint64()
         _trace(GET_MASK, pid, 8, ctypes.addressof(self._mask))
         # Block all signals, so that they stay pending until the thread is detached.
         quiet = ctypes.c_uint64(ALL_SIGNALS)
@@ -140,21 +170,13 @@ class Tracee:
             raise OSError(-returned, os.strerror(-returned))
         return returned
 
-    def repeat_interrupted_wait(self) -> None:
-        """Let the thread repeat a wait that the stop has failed with EINTR, as it does with `epoll_wait`."""
-        [number] = struct.unpack_from("<q", self._registers, ORIG_RAX)
-        [result] = struct.unpack_from("<q", self._registers, RAX)
-        if result == -errno.EINTR and number >= 0 and number not in (CLOSE, CONNECT):
-            struct.pack_into("<q", self._registers, RAX, -ERESTARTNOHAND)
-
     def detach(self) -> None:
         """Restore the registers and signal mask, and detach."""
         if self._page:
             with suppress(OSError):  # The registers must be restored in any case.
                 self.call(MUNMAP, self._page, SCRATCH_BYTES)
-        _trace(SET_REGISTERS, self.pid, 0, ctypes.addressof(self._registers))
         _trace(SET_MASK, self.pid, 8, ctypes.addressof(self._mask))
-        _trace(DETACH, self.pid)
+        super().detach()
 
 
 def _loaded(pid: int) -> int:

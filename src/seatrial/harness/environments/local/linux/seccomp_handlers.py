@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from seatrial.engine.blocks.marks import has_any_mark
 from seatrial.harness.environments.local.linux.seccomp_calls import REJECTIONS, Call, status_field
 from seatrial.harness.environments.local.linux.signal_guard import fork_guard
 
@@ -24,6 +25,7 @@ SYNCHRONOUS_SIGNALS: Final = frozenset(
 )
 # Most programs catch one of these. They are sent only to end a process, so it gets its guard only then.
 ENDING_SIGNALS: Final = frozenset({signal.SIGINT, signal.SIGQUIT, signal.SIGTERM})
+LEAK_CHECK_MARKS: Final = (b"__asan_init", b"__lsan_init")  # LeakSanitizer fails in a process that is traced.
 SHELLS: Final = frozenset({"sh", "ash", "dash", "bash", "ksh", "mksh", "zsh", "busybox"})  # They retry after EINTR.
 # The signals that a runtime always catches without SA_RESTART, and that cannot fail a write, by its program's name.
 # Node.js gets its signal only from a debugger. The JVM sends its own only to a thread whose channel has been closed.
@@ -36,14 +38,14 @@ class HarmfulHandlers:
     def __init__(self) -> None:
         self._installed: dict[int, set[int]] = {}  # the processes that have installed one, by signal
         self._guards: set[int] = set()
-        self._has_guard_failed = False
+        self._may_lack_guard = False
         self._is_suspended = False
         self._unguarded: set[int] = set()  # the processes that wait for the end of a suspension
 
     def restart(self) -> None:
         """Forget the processes of a node that starts again."""
         self._end_guards()
-        self._installed, self._unguarded, self._has_guard_failed = {}, set(), False
+        self._installed, self._unguarded, self._may_lack_guard = {}, set(), False
 
     def add(self, call: Call) -> None:
         """Note a call of `rt_sigaction` that is about to continue."""
@@ -57,7 +59,7 @@ class HarmfulHandlers:
             elif number in self._installed:
                 self._installed[number].discard(int(status_field(call.thread, "Tgid")))
         except OSError as error:
-            self._has_guard_failed |= error.errno not in REJECTIONS
+            self._may_lack_guard |= error.errno not in REJECTIONS
 
     def signals(self) -> list[int]:
         """Return the signals that a running process catches with a harmful handler, except the `ENDING_SIGNALS`."""
@@ -74,24 +76,15 @@ class HarmfulHandlers:
                 self._guard(pid)
 
     def release(self, thread: int) -> None:
-        """End the guard of a process that is about to get a tracer of its own, as for LeakSanitizer's check at exit.
-
-        Of the other processes that this guard has followed, those that have installed a handler get a new one.
-        """
+        """End the guard of a process whose leak check is about to trace it. That happens when it exits."""
         guard = _field_of(thread, "TracerPid")
-        if guard not in self._guards:
-            return
-        installers = {pid for pids in self._installed.values() for pid in pids} - {_field_of(thread, "Tgid")}
-        followed = [pid for pid in installers if _field_of(pid, "TracerPid") == guard]
-        self._end_guard(guard)
-        self._has_guard_failed = True
-        for pid in followed:
-            self._guard(pid)
+        if guard in self._guards and _has_leak_check(thread):
+            self._end_guard(guard)
 
     def is_exposed(self) -> bool:
         """Return whether a process may have a harmful handler but no guard, as when the host forbids tracing it."""
         self._reap_guards()
-        return self._has_guard_failed or bool(self._unguarded)
+        return self._may_lack_guard or bool(self._unguarded)
 
     def guarded(self, processes: Iterable[int]) -> list[int]:
         return list(filter(self._is_guarded, processes))
@@ -113,10 +106,12 @@ class HarmfulHandlers:
         if self._is_suspended:
             self._unguarded.add(pid)
         elif not self._is_guarded(pid):
-            if guard := fork_guard(pid):
+            # Each fork has its own leak check, for which the parent must not lose its guard.
+            follows_forks = not _has_leak_check(pid)
+            guard = fork_guard(pid, follows_forks=follows_forks)
+            if guard:
                 self._guards.add(guard)
-            else:
-                self._has_guard_failed = True
+            self._may_lack_guard |= not (guard and follows_forks)
 
     def _is_guarded(self, pid: int) -> bool:
         return _field_of(pid, "TracerPid") in self._guards
@@ -126,7 +121,7 @@ class HarmfulHandlers:
             has_exited, status = os.waitpid(guard, os.WNOHANG)
             if has_exited:
                 self._guards.remove(guard)
-                self._has_guard_failed |= status != 0
+                self._may_lack_guard |= status != 0
 
     def _end_guards(self) -> None:
         for guard in list(self._guards):
@@ -146,6 +141,13 @@ def _installs_harmful_handler(call: Call, number: int) -> bool:
         return False
     program = Path(f"/proc/{call.thread}/exe").readlink().name
     return program not in SHELLS and number not in RUNTIME_SIGNALS.get(program, ())
+
+
+def _has_leak_check(pid: int) -> bool:
+    try:
+        return has_any_mark(Path(f"/proc/{pid}/exe"), LEAK_CHECK_MARKS)
+    except (OSError, ValueError):  # It has exited, or its program cannot be read.
+        return False
 
 
 def _catches(pid: int, number: int) -> bool:

@@ -2,7 +2,7 @@
 
 Until the seccomp supervisor has received a call, Linux lets a signal interrupt it. If the handler lacks SA_RESTART, the
 call then fails without having run. A *guard* is a process that sees each signal before the handler does, and tells
-Linux to repeat such a call afterwards. It follows the threads and forks of its process until they run another program.
+Linux to repeat such a call afterwards. It follows its process's threads, and usually its forks, until they call `exec`.
 
 Invariant: a call that would have waited without the filter, such as a write to a full pipe, still fails with EINTR. A
 guard ends on SIGTERM, and passes on every signal that it has taken before it does.
@@ -27,7 +27,8 @@ from seatrial.lifetimes.processes import die_with_parent
 
 POKE_REGISTER, CONTINUE, GET_REGISTERS, DETACH, SEIZE, LISTEN = 6, 7, 12, 17, 0x4206, 0x4208
 FORK, VFORK, CLONE, EXEC, STOP = 1, 2, 3, 4, 128  # the events that a tracer is told of
-FOLLOWED: Final = sum(1 << event for event in (FORK, VFORK, CLONE, EXEC))
+THREADS: Final = 1 << CLONE | 1 << EXEC
+THREADS_AND_FORKS: Final = THREADS | 1 << FORK | 1 << VFORK
 ALL_THREADS: Final = 0x40000000  # __WALL
 # The fields of `struct user_regs_struct` that describe a system call: r10, r9, r8, rax, rdx, rsi, rdi and orig_rax.
 REGISTERS: Final = struct.Struct("<56x3Qq8x3Qq88x")
@@ -43,12 +44,12 @@ WAKING: Final = frozenset({signal.SIGCHLD, signal.SIGTERM})
 FILTERED: Final = frozenset(FOR_GUARDING.values())
 
 
-def fork_guard(pid: int) -> int | None:
+def fork_guard(pid: int, *, follows_forks: bool) -> int | None:
     """Return the pid of a new guard once it traces the process, or None if it cannot. On an error, it exits with 1."""
     reader, writer = os.pipe()
     parent, guard = os.getpid(), os.fork()
     if not guard:
-        _run(pid, parent, ready=writer)
+        _run(pid, THREADS_AND_FORKS if follows_forks else THREADS, parent, ready=writer)
     os.close(writer)
     is_tracing = bool(os.read(reader, 1))
     os.close(reader)
@@ -57,14 +58,14 @@ def fork_guard(pid: int) -> int | None:
     return guard if is_tracing else None
 
 
-def _run(pid: int, parent: int, ready: int) -> NoReturn:
+def _run(pid: int, followed: int, parent: int, ready: int) -> NoReturn:
     try:
         die_with_parent(parent)
         # The supervisor's listeners and files must close when it closes them.
         os.closerange(3, ready)
         os.closerange(ready + 1, max(_numbers_in("/proc/self/fd")) + 1)
         signal.pthread_sigmask(signal.SIG_BLOCK, WAKING)
-        _seize(pid)
+        _seize(pid, followed)
         os.write(ready, b"+")
         with suppress(ChildProcessError):  # No thread is left.
             _serve()
@@ -90,7 +91,7 @@ def _numbers_in(directory: str) -> set[int]:
     return {int(entry.name) for entry in Path(directory).iterdir()}
 
 
-def _seize(pid: int) -> None:
+def _seize(pid: int, followed: int) -> None:
     """Trace every thread of a process, without stopping it. Raises PermissionError."""
     seen: set[int] = set()
     with suppress(FileNotFoundError, ProcessLookupError):  # The process has exited.
@@ -98,12 +99,12 @@ def _seize(pid: int) -> None:
             seen |= threads
             for thread in threads:
                 with suppress(FileNotFoundError, ProcessLookupError):
-                    _seize_thread(thread)
+                    _seize_thread(thread, followed)
 
 
-def _seize_thread(thread: int) -> None:
+def _seize_thread(thread: int, followed: int) -> None:
     try:
-        call_libc("ptrace", SEIZE, thread, 0, FOLLOWED)
+        call_libc("ptrace", SEIZE, thread, 0, followed)
     except PermissionError:
         is_followed = int(status_field(thread, "TracerPid")) == os.getpid()  # A traced thread has created it.
         has_exited = status_field(thread, "State") in "ZX"
