@@ -102,3 +102,16 @@ def test_a_run_has_a_doubt_if_the_repeated_purge_has_left_later_changes_without_
     if is_changed_again:
         respond(log, "n200", "add")
     assert log.comparison.twins.were_prevented_by_purge == is_prevented
+
+
+@pytest.mark.parametrize("was_read", [False, True])
+def test_a_run_has_no_such_doubt_if_its_own_purge_would_have_prevented_the_twins_too(was_read):
+    log = after_purge(EMPTIED)
+    repeat_purge(log, rows(), SLOW_S)
+    concluded(log)
+    respond(log, "n200", "add")
+    if was_read:
+        log.read({"n200": rows(3)})
+    log.queue("compact")
+    respond(log, "n200", "add")
+    assert log.comparison.twins.were_prevented_by_purge == was_read

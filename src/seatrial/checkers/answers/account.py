@@ -90,7 +90,8 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
         if comparison.twins.were_prevented_by_purge:
             yield (
                 "not decided: whether objects keep the changes that follow a fault, because a change without a key "
-                "that was answered with 202 took effect late, and no object could then be compared with a twin"
+                "that was answered with 202 took effect late, and no object could then be compared with a twin; "
+                "declare settles_within in the reads"
             )
     if must_decide and ANSWER_CHANGED not in allowed:
         yield from (one.text for one in _undecided_expiries(comparison))
@@ -102,8 +103,8 @@ def _not_decided(mismatch: Mismatch) -> str:
 
 def _not_decided_by_queue_twin(read: str) -> str:
     return (
-        f"not decided: whether a change that was answered with 202 explains what {read} lost in a fault, because a "
-        "new object with the same changes never had that, or lost it differently; declare settles_within in the reads"
+        f"not decided: whether a change that was answered with 202 explains how {read} changed in a fault, because a "
+        "new object with the same changes lacked that data, or lost it differently; declare settles_within in the reads"
     )
 
 

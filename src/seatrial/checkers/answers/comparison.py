@@ -82,8 +82,8 @@ class Comparison:
                 if not self.survey.has_met_change:  # If it was cut short, this change would hide what it saw.
                     self.decisions.unconfirmed |= self.survey.unfinished()
                     self.survey.has_met_change = True
-                if self.pairs.late_effects.has_open_experiment and not declared[entry.operation].has_key:
-                    self.twins.note_keyless_experiment()
+                if not declared[entry.operation].has_key:
+                    self._note_keyless_change()
                 self.objects.add_change(entry, declared[entry.operation], self.position)
                 self.twins.timeline(entry.key).effects += 1
                 self._written.add_change(entry)
@@ -107,6 +107,12 @@ class Comparison:
                 self._end_survey()
             case _:
                 self._add_to_experiment(entry)
+
+    def _note_keyless_change(self) -> None:
+        if self.pairs.late_effects.has_open_experiment:
+            self.twins.note_keyless_experiment()
+        else:
+            self.twins.note_ordinary_keyless_change()
 
     def _add_to_experiment(self, entry: log.TwinEntry) -> None:
         match entry:

@@ -416,7 +416,8 @@ class Experiments:
         if any(map(self._twins.lacks_retry, self._differing())):
             yield from self._await_recovery()
         if (queued := self._twins.pending_mismatches()) and not self._requests.skips_waits:
-            yield from QueueTwins(self._planner, queued, self._slow_change_s).plan()
+            patience_s = min(max(map(_time_for_effect_s, queued)), self._slow_change_s)
+            yield from QueueTwins(self._planner, queued, patience_s).plan()
 
     def _imitating(self, originals: Sequence[Original], watch_s: float = 0) -> Experiment:
         return Experiment([self._imitation_of(one) for one in originals], watch_s, SENDING_S_MAX)
@@ -485,3 +486,9 @@ class Experiments:
         nodes = sorted(self._requests.nodes, key=lambda node: node != response.node)
         is_plain_rejection = response.outcome is ChangeOutcome.REJECTED and response.step.timing is Timing.BEFORE
         return nodes[:1] if is_plain_rejection else nodes
+
+
+def _time_for_effect_s(mismatch: Mismatch) -> float:
+    """Return the longest time that a pending change can have taken, if it has caused this difference from twins."""
+    sent_ns = min(one.time_ns for changes in mismatch.pending.values() for one in changes)
+    return (mismatch.replies.time_ns - sent_ns) / 1e9

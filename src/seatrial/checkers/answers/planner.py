@@ -136,15 +136,6 @@ class Planner:
     def is_changed(self, key: str) -> bool:
         return bool(self._objects.changes(key))
 
-    def may_get_twins(self, key: str) -> bool:
-        """Return whether an object has met a fault, and twins could decide what further changes do to it.
-
-        They could not if a queued change without a key may arrive at any time, because that would reach only some.
-        """
-        twins = self.comparison.twins
-        may_be_purged = self._pairs.queued.has_keyless and not twins.waits_for_queue
-        return self.is_changed(key) and not may_be_purged and twins.as_original(key) is not None
-
     def has_received(self, key: str, operations: Collection[str]) -> bool:
         return self._objects.operations(key).issuperset(operations)
 

@@ -59,10 +59,6 @@ class QueuedChanges:
     def has_any(self) -> bool:
         return bool(self._own or self._keyless)
 
-    @property
-    def has_keyless(self) -> bool:
-        return bool(self._keyless)
-
     def is_awaited(self, key: str) -> bool:
         """Return whether an object has a queued change that no read has shown."""
         return key in self._own and key not in self._shown_ns

@@ -85,6 +85,13 @@ class Twins:
         """Note the objects that can have no twin once an experiment has sent a change without a key."""
         self._disturbed.update(filter(self.as_original, self.timelines))
 
+    def note_ordinary_keyless_change(self) -> None:
+        """Forget the objects that would have lost their twins even without an experiment, because they are unread."""
+        episodes = self._objects.episodes
+        self._unchecked = {key for key in self._unchecked if self.timeline(key).current_state(episodes)}
+        if not self._unchecked:
+            self._disturbed.clear()
+
     @property
     def were_prevented_by_purge(self) -> bool:
         """Whether no object was compared, because a change that had reached newer objects had to be sent again."""
@@ -109,18 +116,14 @@ class Twins:
             original.was_delayed = [one.step.timing for one in original.later_responses] == [Timing.DURING]
         return original
 
-    @property
-    def waits_for_queue(self) -> bool:
-        """Whether every read declares the time after which a queued change is done."""
-        return all(read.declared.settles_within for read in self.reads.values())
-
     def _can_repeat_changes(self, timeline: Timeline) -> bool:
         """Return whether an object has got only its own logged changes, and no fault has met one in a queue."""
         if self._objects.keyless_changes(timeline.key) or not timeline.is_complete:
             return False
         if not any(one.is_queued for one in self._objects.changes(timeline.key)):
             return True
-        return self.waits_for_queue and all(one.step.timing is Timing.BEFORE for one in timeline.responses)
+        waits_for_queue = all(read.declared.settles_within for read in self.reads.values())
+        return waits_for_queue and all(one.step.timing is Timing.BEFORE for one in timeline.responses)
 
     def as_reference(self, key: str) -> Original | None:
         """Return an object of an earlier episode as it was when it was first read, before it met any fault."""

@@ -183,14 +183,9 @@ class Cohort:
         for member in self._rng.sample(members, min(len(members), DELAYED_OBJECTS)):
             member.to_draw[Timing.DURING] = 1
 
-    @property
-    def is_keyless_change_due(self) -> bool:
-        """Whether this episode has a change without a key, as every other one does."""
-        return bool(self._objects and self._requests.keyless) and self.episode % 2 == 1
-
     def keyless_changes(self) -> list[Member]:
-        """Return a member without an object, which sends that change if it is due."""
-        if not self.is_keyless_change_due:
+        """Return a member without an object, which sends one change without a key in every other episode."""
+        if not (self._objects and self._requests.keyless) or self.episode % 2 == 0:
             return []
         change = self._rng.choice(self._requests.keyless)
         step = Step(change.name, change.draw(self._rng), self.episode)

@@ -287,6 +287,13 @@ def test_a_purge_is_not_sent_again_for_an_object_that_already_differed_before_th
     assert not any("repeated a change without a key" in one.text for one in result.not_tested)
 
 
+def test_a_lost_write_does_not_wait_longer_than_a_queued_change_can_have_taken(monkeypatch):
+    monkeypatch.setattr(generated_store, "EPISODES", 1)
+    record = record_of(LosingWrites(QueueCase(has_engine=True, objects=4, seed=13)))
+    assert verdict_of(judge(record, Checks())) == "INVALID"
+    assert max(one.time_ns for one in record.observed.claims.operations.log if isinstance(one, Change)) < 30e9
+
+
 class TickAfterRestart(QueueStore):
     """Purges every `work_s`. The first tick comes just after the first change that follows a restart."""
 
@@ -309,25 +316,13 @@ class TickAfterRestart(QueueStore):
         return await super().change(name, client, key, arguments)
 
 
-@pytest.mark.parametrize(("work", "work_s"), [("ages", 60), ("counts", 10)])
-def test_a_slow_timer_that_reaches_an_object_before_its_twins_exist_is_no_finding(monkeypatch, work, work_s):
+@pytest.mark.parametrize("work", ["ages", "counts"])
+def test_a_timer_that_reaches_an_object_before_its_twins_exist_is_no_finding(monkeypatch, work):
     monkeypatch.setattr(generated_store, "EPISODES", 1)
-    case = QueueCase(work=work, pace="ticks", work_s=work_s, at_restart="keeps", objects=4, seed=13)
+    case = QueueCase(work=work, pace="ticks", work_s=3, at_restart="keeps", objects=4, seed=13)
     result = queue_store.result_of(TickAfterRestart(case))
     assert verdict_of(result) == "UNKNOWN"
     assert any("differs from new objects" in one.text for one in result.doubts)
-
-
-@pytest.mark.parametrize(
-    "case",
-    [QueueCase(work_s=0, objects=4, seed=13), QueueCase(settles_within=1, objects=4, seed=13)],
-    ids=["answered with 200", "answered with 202, and its time is declared"],
-)
-@pytest.mark.parametrize(("kind", "verdict"), [(QueueStore, "VALID"), (LosingWrites, "INVALID")])
-def test_objects_get_their_twins_before_the_next_change_without_a_key(case, kind, verdict):
-    result = queue_store.result_of(kind(case))
-    assert verdict_of(result) == verdict
-    assert total(result.established, CountKind.TWINS_COMPARED, "") > 0
 
 
 def test_a_difference_stays_explained_when_its_object_gets_further_changes(monkeypatch):

@@ -89,8 +89,6 @@ class CohortCheck:
             await self.discard_retired()
         self._episodes += 1
         self.cohort.grow(slows_links=slows_links)
-        if self.cohort.is_keyless_change_due and not self.cohort.is_small:
-            await self._change_recovered()
         await self._change(precedes_fault=True)
         self._slows_links = slows_links
         await (self._take_baseline() if self.cohort.is_small else self._read_changed())
@@ -207,13 +205,6 @@ class CohortCheck:
             await sender.send(members())
             if needs_stand_ins:
                 await sender.send(self.cohort.add_stand_ins(self._changes_of_stand_in))
-
-    async def _change_recovered(self) -> None:
-        """Change and check the objects that can have twins only until the next change without a key."""
-        due = self.cohort.due(Timing.BEFORE)
-        if recovered := [member for member in due if self._planner.may_get_twins(member.key)]:
-            await self._sender(Timing.BEFORE, queue=self._queue).send(recovered)
-            await self._read_changed()
 
     def _changes_of_stand_in(self, key: str) -> list[Step]:
         return self._planner.changes_of_replacement(key, slow={operation for operation, _ in self._log.timed_out})
