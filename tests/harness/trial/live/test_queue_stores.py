@@ -470,6 +470,14 @@ def test_older_objects_are_compared_if_the_newest_are_stuck_in_the_queue(monkeyp
     assert verdict_of(queue_store.result_of(Flooded(QueueCase(objects=None)))) == verdict
 
 
+@pytest.mark.parametrize(
+    ("delay_s", "damage", "verdict"), [(4, "", "VALID"), (4, "forgets", "INVALID"), (1000, "", "UNKNOWN")]
+)
+def test_a_short_run_first_waits_until_its_queue_has_created_an_object(delay_s, damage, verdict):
+    result, _ = outcome_of(QueueCase(damage=damage, delay_s=delay_s, has_key=True, at_restart="keeps", objects=None))
+    assert verdict_of(result) == verdict
+
+
 def test_a_cohort_does_not_wait_for_changes_that_show_at_once():
     class Rows(Documents):
         async def change(self, name, client, key, value):
