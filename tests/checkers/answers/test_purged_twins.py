@@ -112,6 +112,7 @@ def test_a_run_has_no_such_doubt_if_its_own_purge_would_have_prevented_the_twins
     respond(log, "n200", "add")
     if was_read:
         log.read({"n200": rows(3)})
+    log.fault()
     log.queue("compact")
     respond(log, "n200", "add")
     assert log.comparison.twins.were_prevented_by_purge == was_read

@@ -87,8 +87,7 @@ class Twins:
 
     def note_ordinary_keyless_change(self) -> None:
         """Forget the objects that would have lost their twins even without an experiment, because they are unread."""
-        episodes = self._objects.episodes
-        self._unchecked = {key for key in self._unchecked if self.timeline(key).current_state(episodes)}
+        self._unchecked = {key for key in self._unchecked if self.timeline(key).was_read_since_change}
         if not self._unchecked:
             self._disturbed.clear()
 

@@ -322,7 +322,7 @@ class DiskCalls:
         async with all_stopped(guarded) as threads:
             try:
                 await self.ask(node, "suspend_guards", processes=family(pid))
-                await run_shielded(asyncio.to_thread(ptrace.repeat_interrupted_waits, threads))
+                await _repeat_interrupted_waits(node, threads)
                 yield
             finally:
                 await self.ask(node, "resume_guards")
@@ -526,3 +526,10 @@ class OperationLog:
         self.transfer.unlink()
         await self.disks.stop_recording(self.node)
         return operations
+
+
+async def _repeat_interrupted_waits(node: int, threads: list[int]) -> None:
+    try:
+        await run_shielded(asyncio.to_thread(ptrace.repeat_interrupted_waits, threads))
+    except OSError as error:
+        raise ClusterError(f"cannot trace the threads of node {node}: {error.strerror}") from error
