@@ -36,6 +36,27 @@ def test_the_names_of_a_later_run_get_the_label_that_was_learned_from_a_few(expe
         assert {one.label for one in later} == {f"write {expected}"}
 
 
+@pytest.mark.parametrize("suffix", ["", ".tmp"])
+@pytest.mark.parametrize(
+    "letters",
+    [
+        ("jabcdefg", "jhiklmno"),
+        ("abcdefgl", "hijkmnol"),
+        ("jqabcdefxl", "jqghikmnxl"),
+        ("jabcdefg", "jhiklmno", "pqrstuvo"),
+    ],
+)
+def test_letters_that_random_names_share_by_chance_are_random_too(letters, suffix):
+    patterns = learn(recording([f"new.{one}{suffix}" for one in letters]))
+    later = masked([Operation("write", f"new.{one}{suffix}") for one in (*letters, "z" * len(letters[0]))], patterns)
+    assert {one.label for one in later} == {f"write new.*{suffix}"}
+
+
+@pytest.mark.parametrize("names", [("orders.tmp", "events.tmp"), ("db.commit", "db.config"), ("header.t", "footer.t")])
+def test_words_that_share_letters_are_not_random(names):
+    assert {one.label.split()[1] for one in masked(recording(names), learn(recording(names)))} == set(names)
+
+
 def test_names_that_a_person_chose_stay_apart():
     names = ["db/CURRENT", "db/MANIFEST", "db/LOCK", "data/db", "data/fd", "keyRegistry", "snapshot.new", "meta.inf"]
     operations = [Operation("create", name) for name in names]

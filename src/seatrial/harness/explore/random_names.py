@@ -84,8 +84,7 @@ def _varying(runs: Sequence[Sequence[Operation]], masks: tuple[str, ...]) -> Ite
     for names in zip(*own, strict=True):
         if len({mask_path(name, masks) for name in names}) == 1:
             continue
-        prefix, suffix = _common_ends(names)
-        suffix = re.sub(r"^[^\W_]{1,2}(?![^\W_])", "", suffix)  # Random letters can be equal by chance.
+        prefix, suffix = _without_chance_letters(*_common_ends(names))
         prefix = prefix[: max(0, len(names[0]) - len(suffix) - MKSTEMP_LETTERS)]
         lengths = {len(name) - len(prefix) - len(suffix) for name in names}
         count = f"{{{min(lengths)}}}" if len(lengths) == 1 else "+"
@@ -95,6 +94,11 @@ def _varying(runs: Sequence[Sequence[Operation]], masks: tuple[str, ...]) -> Ite
 def _common_ends(names: Sequence[str]) -> tuple[str, str]:
     prefix = commonprefix(names)  # noqa: RUF071
     return prefix, commonprefix([name[len(prefix) :][::-1] for name in names])[::-1]  # noqa: RUF071
+
+
+def _without_chance_letters(prefix: str, suffix: str) -> tuple[str, str]:
+    """Return the common ends of random names, without the one or two letters that can be equal by chance."""
+    return re.sub(r"(?<=[\W_])[^\W_]{1,2}$", "", prefix), re.sub(r"^[^\W_]{1,2}(?![^\W_])", "", suffix)
 
 
 def _with_any_numbers(text: str) -> str:
@@ -136,8 +140,10 @@ def _alike(names: Sequence[str]) -> list[str]:
     for pair in combinations(names, 2):
         prefix, suffix = _common_ends(pair)
         first, second = (name[len(prefix) : len(name) - len(suffix)] for name in pair)
+        prefix, suffix = _without_chance_letters(prefix, suffix)
         if len(first) == len(second) and all(map(RANDOM_PART.fullmatch, (first, second))) and prefix + suffix:
-            patterns[rf"({re.escape(prefix)})(\w{{{len(first)}}})({re.escape(suffix)})"] += 1
+            length = len(pair[0]) - len(prefix + suffix)
+            patterns[rf"({re.escape(prefix)})(\w{{{length}}})({re.escape(suffix)})"] += 1
     # Two random names can share a prefix by chance, so put the pattern that fits the most pairs first.
     return [pattern for pattern, _ in patterns.most_common()]
 
