@@ -12,11 +12,12 @@
 #include <time.h>
 #include <unistd.h>
 
+#define SLOTS_PER_ROUND 100000
+
 static int is_sound;
 static atomic_int is_ready, value, announced, queued;
 static sem_t work;
 static long rounds;
-static int slots_per_round;
 
 static void *publish(void *unused) {
     usleep(1000);
@@ -56,16 +57,16 @@ static int stop_busy_worker(void) {
     return pthread_join(thread, NULL);
 }
 
+/* It notices the queue so rarely that no sleep in the loop helps. Every block of the loop runs for each slot, which is
+ * why it uses `|`. A block that ran once per round would be a good place to sleep, if the engine happened to see it. */
 static void *poll_queue(void *unused) {
     sem_wait(&work);
-    while (announced > queued)
-        for (int slot = 0; slot < slots_per_round; slot++) rounds++;
+    for (long slot = 0; (slot % SLOTS_PER_ROUND != 0) | (announced > queued); slot++) rounds++;
     return unused;
 }
 
 /* The worker polls only if it runs between the two steps. Without the second, it polls forever. */
 static int poll_in_long_rounds(void) {
-    slots_per_round = 100000;
     pthread_t thread;
     sem_init(&work, 0, 1);
     pthread_create(&thread, NULL, poll_queue, NULL);
