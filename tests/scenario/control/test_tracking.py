@@ -22,7 +22,7 @@ from seatrial.harness.cluster.machine_faults import GUARDED
 from seatrial.harness.drivers.install_command import INSTALLING, _claim
 from seatrial.harness.environments.local.linux.disk_faults import cannot_attach, has_opaque_rings, unavailable
 from seatrial.scenario import local
-from seatrial.scenario.control.tracking import QUICK_EXIT_S
+from seatrial.scenario.control.tracking import QUICK_EXIT_S, SIGNAL_UNDER_GUARD
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.skipif(bool(unavailable()), reason="needs seccomp")]
 NO_SYNC = ('if (unsynced) must(!fdatasync(wal), "sync");', "")
@@ -174,6 +174,46 @@ def test_a_sound_store_passes_in_a_storm_of_signals(tmp_path, seed):
         for value in range(100):
             post(control, "/kv/put", key="x", value=str(value))
         assert_untracked(control, "track")
+
+
+@starts_without_filter
+@pytest.mark.parametrize("syncs", [True, False])
+@pytest.mark.parametrize("period_us", [0, 50_000], ids=["no signal", "slow timer"])
+def test_a_node_that_has_a_handler_from_its_start_is_tracked_on_request(tmp_path, period_us, syncs):
+    changes = [("#include <poll.h>", TIMER), ("    load();", f"set_timer({period_us}); load();")]
+    system = raft_variant(tmp_path, *changes, *[NO_SYNC] * (not syncs))
+    with up(system, tmp_path, "--nodes", "1", "--track-writes") as control:
+        post(control, "/kv/put", key="x", value="1")
+        post(control, "/faults", fault="power-failure", target=[1], settings=RECENT)
+        verdict = post(control, "/verify", own_client=False)
+        assert verdict["validity"] == ("VALID" if syncs else "INVALID"), verdict["summary"]
+        assert verdict["notices"] == [] and "exited" not in verdict["summary"]
+
+
+@starts_without_filter
+@pytest.mark.parametrize(("statement", "warns"), [("raise(SIGCHLD);", True), ("", False)])
+def test_a_failed_test_is_told_of_a_signal_that_a_guard_has_seen(tmp_path, statement, warns):
+    with up(raft_with_timer(tmp_path, f"set_timer(0); {statement}"), tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        assert post(control, "/verify")["warnings"] == []
+        assert (SIGNAL_UNDER_GUARD in post(control, "/verify", failure="short reply")["warnings"]) == warns
+
+
+@starts_without_filter
+def test_a_childs_exit_cuts_no_write_short_in_a_node_that_has_a_handler_from_its_start(tmp_path):
+    writes_once = """
+        int ends[2];
+        static char data[1 << 20];
+        must(!pipe(ends), "pipe");
+        if (!fork()) usleep(50000), _exit(0);
+        if (!fork()) for (usleep(200000);;) if (read(ends[0], data, sizeof data) <= 0) _exit(0);
+        must(write(ends[1], data, sizeof data) == sizeof data, "short write");
+    """
+    write = "Entry e = {.term = term, .value = value"
+    changes = [("#include <poll.h>", TIMER), ("    load();", "set_timer(0); load();"), (write, writes_once + write)]
+    with up(raft_variant(tmp_path, *changes), tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        assert post(control, "/verify")["validity"] == "VALID"
 
 
 @starts_without_filter

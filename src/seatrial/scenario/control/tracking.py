@@ -2,7 +2,7 @@
 
 Tracking puts the nodes under a seccomp filter. That forbids setuid programs, and lets a signal whose handler lacks
 SA_RESTART interrupt a file call, which it cannot do on a local disk. A guard prevents that (`signal_guard`), but it
-slows every signal down and keeps debuggers away. So nodes that have such a handler from their start run untracked.
+lets even ignored signals interrupt other calls. So nodes that have such a handler from their start run untracked.
 
 Invariant: a cluster is replaced only before anyone has used it, and its replacement has new data directories. Later
 harm ends the tracking instead (`ProcessCluster.on_harm_by_tracking`).
@@ -36,6 +36,10 @@ QUICK_EXIT_S: Final = 2.0  # After so short a start, a second one is cheap enoug
 HOW_NOT_TO_TRACK: Final = (
     "The nodes ran under the seccomp filter that tracks their writes. If it has caused this, as by an EINTR, "
     "give the cluster the flag --no-track-writes."
+)
+SIGNAL_UNDER_GUARD: Final = (
+    "a node got a signal while Seatrial traced it to track its writes; if that has interrupted a call and caused this "
+    "failure, give the cluster the flag --no-track-writes"
 )
 FAILED_TO_START: Final = "the nodes failed to start under the seccomp filter that tracks writes"
 
@@ -71,6 +75,12 @@ async def tracked_if_harmless(start: Starter, failure_logs: Path | None) -> Asyn
 def sees_all_writes(cluster: ScenarioCluster) -> bool:
     """Return whether the writes are tracked, and no node has set up an interface that bypasses the filter."""
     return cluster.machines.tracks_writes_from_start and not asynchronous_io(_processes_of(cluster))
+
+
+async def has_had_signal_under_guard(cluster: ScenarioCluster) -> bool:
+    """Return whether a guard has seen a signal in a cluster that began tracked. Raises ClusterError."""
+    calls = cast(ProcessCluster, cluster._inner).disk_calls()
+    return any([await calls.signals_seen(node) for node in cluster.nodes])
 
 
 def _processes_of(cluster: ScenarioCluster) -> list[int]:

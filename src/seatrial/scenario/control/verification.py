@@ -28,7 +28,7 @@ from seatrial.scenario.control.active_faults import ActiveFaults
 from seatrial.scenario.control.keys import OWN_CLIENT, Keys
 from seatrial.scenario.control.proxy_load import with_proxy_overload
 from seatrial.scenario.control.topics import Topics
-from seatrial.scenario.control.tracking import HOW_NOT_TO_TRACK
+from seatrial.scenario.control.tracking import HOW_NOT_TO_TRACK, SIGNAL_UNDER_GUARD, has_had_signal_under_guard
 from seatrial.scenario.control.traffics import Traffics
 from seatrial.scenario.reports import write_run
 
@@ -117,6 +117,7 @@ class Verification:
             verdicts = [of_test(failure), *of_cluster] if failure else of_cluster
             validity = merge(verdicts)
             warnings = [*self._traffics.take_warnings(0), *remarks.warnings, *self._keys.warnings()]
+            warnings += await self._warnings_of_tracking() if failure else []
             notices = list(dict.fromkeys([*self._faults.notices, *self._topics.notices()]))
             warnings += [] if shows_notices else notices
             all_warnings = list(dict.fromkeys([*self._cluster.start_notes, *warnings]))
@@ -136,6 +137,15 @@ class Verification:
                 except OSError as error:
                     result["warnings"] = [*all_warnings, f"the logs and the report could not be kept: {error}"]
             return result
+
+    async def _warnings_of_tracking(self) -> list[str]:
+        """Return how the tracking of writes may have caused a test's own failure."""
+        try:
+            return (
+                [SIGNAL_UNDER_GUARD] if self._began_tracked and await has_had_signal_under_guard(self._cluster) else []
+            )
+        except ClusterError as error:
+            return [str(error)]
 
     async def _examine(self, timeout_s: float) -> list[Verdict]:
         """Heal the cluster, and run the checks that send requests."""

@@ -29,6 +29,10 @@ WAITING = ["write-full-pipe", "write-full-socket", "open-fifo", "splice-empty-pi
 WAITING += ["read-empty-pipe"]
 IMMEDIATE = ["write", "pwrite", "fsync", "ftruncate", "create", "rename", "mkdir", "unlink-missing", "write-closed"]
 IMMEDIATE += ["write-pipe", "write-full-pipe-nonblocking", "write-socket", "open-fifo-nonblocking", "sigaction"]
+SIGNALLED = [*PYTHON, str(Path(__file__).with_name("testdata") / "signalled_waits.py")]
+WAITS = ["epoll_wait", "epoll_pwait", "epoll_wait without a timeout", "sigtimedwait", "io_getevents", "recv", "accept"]
+WAITS += ["poll", "nanosleep"]
+IGNORED = ["SIGCHLD", "SIGURG", "SIGWINCH", "SIGPIPE", "SIGUSR2"]
 CATCHES = "signal.signal(signal.SIGUSR1, print)"
 # It exits with 2 if it is not traced, with 3 if its child's leak check fails, and with 4 if that replaces its guard.
 CHECKS_FOR_LEAKS = """
@@ -262,32 +266,83 @@ time.sleep(600)
     asyncio.run(run())
 
 
-@pytest.mark.parametrize(
-    ("sent", "timeout_ms", "result"),
-    [("SIGWINCH", -1, 1), ("SIGPIPE", -1, 1), ("SIGUSR1", -1, -1), ("SIGPIPE", 60_000, -1)],
-)
-def test_a_wait_is_repeated_only_after_an_ignored_signal_and_without_a_timeout(tmp_path, sent, timeout_ms, result):
+@pytest.mark.parametrize("handled", [[], ["SIGUSR1"]], ids=["ignored", "also a handled one"])
+def test_waits_end_as_they_do_without_a_guard(tmp_path, handled):
+    rng = random.Random(len(handled))
+    cases = [(wait, rng.sample(IGNORED, rng.randint(1, 3)) + handled, rng.uniform(0.001, 0.02)) for wait in WAITS]
+    program = [*SIGNALLED, json.dumps(cases)]
+    expected = json.loads(subprocess.run(program, capture_output=True, timeout=60, check=True).stdout)
+    assert {one["result"] == "EINTR" for one in expected} == {bool(handled)}
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            node = start(bench, program)
+            assert await asyncio.wait_for(node.wait(), 60) == 0, node.log_tail()
+            assert json.loads(node.log_tail().splitlines()[-1]) == expected
+            assert await bench.disks.signals_seen(1) >= len(cases)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("stops", [True, False], ids=["for another tracer", "at once"])
+def test_a_guard_that_ends_during_a_repeated_wait_restores_the_signal_mask(tmp_path, stops):
     statements = f"""
 import ctypes, select
 {CATCHES}
-reader, writer = os.pipe()
 epoll = select.epoll()
-epoll.register(reader)
-if not os.fork():
-    while not open(f"/proc/{{os.getppid()}}/syscall").read().startswith("232 "):
-        time.sleep(0.001)
-    os.kill(os.getppid(), signal.{sent})
-    while "ShdPnd:\\t0000000000000000" not in open(f"/proc/{{os.getppid()}}/status").read():
-        time.sleep(0.001)
-    os.write(writer, b"x")
+os.mkdir("ready")
+ctypes.CDLL(None).epoll_wait(epoll.fileno(), ctypes.create_string_buffer(12), 1, 600_000)
+os.mkdir("returned")
+time.sleep(600)
+"""
+
+    def blocked(pid):
+        return int(Path(f"/proc/{pid}/status").read_text().split("SigBlk:")[1].split()[0], 16)
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            node = await started(bench, statements)
+            await until(lambda: sleeps_in_call(node.pid, 232))
+            os.kill(node.pid, signal.SIGCHLD)
+            await until(lambda: blocked(node.pid) and sleeps_in_call(node.pid, 232))
+            if stops:
+                async with bench.disks.unguarded(1, node.pid):
+                    assert not blocked(node.pid)
+                await until(lambda: sleeps_in_call(node.pid, 232))
+                assert not (bench.data / "returned").exists()
+            else:
+                await bench.disks.ask(1, "suspend_guards", processes=[node.pid])
+                assert not (tracer_of(node.pid) or blocked(node.pid))
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("action", ["print", "signal.SIG_DFL"], ids=["handler", "default action"])
+def test_a_repeated_wait_does_not_withhold_a_signal_that_is_no_longer_ignored(tmp_path, action):
+    statements = f"""
+import ctypes, select, threading
+{CATCHES}
+signal.signal(signal.SIGHUP, signal.SIG_IGN)
+epoll = select.epoll()
+def wait():
+    ctypes.CDLL(None).epoll_wait(epoll.fileno(), ctypes.create_string_buffer(12), 1, -1)
     os._exit(0)
-os.mkdir(str(ctypes.CDLL(None).epoll_wait(epoll.fileno(), ctypes.create_string_buffer(12), 1, {timeout_ms})))
+(thread := threading.Thread(target=wait)).start()
+signal.pthread_sigmask(signal.SIG_BLOCK, {{signal.SIGHUP}})
+task = f"/proc/self/task/{{thread.native_id}}"
+while "SigBlk:\\t0000000000000000" in open(f"{{task}}/status").read():
+    signal.pthread_kill(thread.ident, signal.SIGCHLD)
+    time.sleep(0.01)
+signal.signal(signal.SIGHUP, {action})
+while True:
+    os.kill(os.getpid(), signal.SIGHUP)
+    time.sleep(0.1)
 """
 
     async def run():
         async with opened(tmp_path) as bench:
-            await started(bench, statements)
-            assert (bench.data / str(result)).exists()
+            node = start(bench, [*PYTHON, "-c", f"import os, signal, time{statements}"])
+            assert await asyncio.wait_for(node.wait(), 60) == (0 if action == "print" else -signal.SIGHUP)
 
     asyncio.run(run())
 

@@ -29,7 +29,7 @@ EXIT_S: Final = 1.0  # A node that gives up on an error exits within this time.
 NAMED_EXIT_S: Final = 10.0  # The longer limit that applies if the node's log mentions EINTR.
 TIMER_SIGNALS: Final = frozenset({signal.SIGALRM, signal.SIGVTALRM, signal.SIGPROF, *range(34, 65)})
 BY_FILTER: Final = "the seccomp filter for disk faults can cause EINTR, and a local disk does not"
-BY_STOP: Final = "a fault had just stopped it with SIGSTOP or ptrace, after which Linux fails some waits with EINTR"
+BY_STOP: Final = "Seatrial had just stopped it with SIGSTOP or ptrace, after which Linux fails some waits with EINTR"
 
 
 @dataclass(frozen=True, slots=True)

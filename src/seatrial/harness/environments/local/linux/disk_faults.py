@@ -308,6 +308,11 @@ class DiskCalls:
         signals: list[int] = (await self.ask(node, "harmful_signals"))["signals"]
         return signals
 
+    async def signals_seen(self, node: int) -> int:
+        """Return how many signals the guards of a node have seen."""
+        count: int = (await self.ask(node, "signals_seen"))["count"]
+        return count
+
     @asynccontextmanager
     async def unguarded(self, node: int, pid: int) -> AsyncIterator[None]:
         """Let another tracer attach to the `family` of a node's process during the block, and stop the guarded ones.

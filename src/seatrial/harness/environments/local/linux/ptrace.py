@@ -19,26 +19,37 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import TypeVar
 
 import psutil
 
-from seatrial.harness.environments.local.linux.host import call_libc, unsupported_host
+from seatrial.harness.environments.local.linux.host import unsupported_host
+from seatrial.harness.environments.local.linux.traced_threads import (
+    AT_A_CALL,
+    CONTINUE,
+    DETACH,
+    ERESTARTNOHAND,
+    GET_REGISTERS,
+    INTERRUPT,
+    MARK_CALLS,
+    SEIZE,
+    SET_REGISTERS,
+    UNTIL_CALL,
+    StoppedCall,
+    mask_of,
+    set_mask,
+    trace,
+)
 from seatrial.harness.environments.local.linux.vdso import image, mapped, unused
 from seatrial.harness.environments.local.process_tree import unless_gone
 
 T = TypeVar("T")
 
-SEIZE, INTERRUPT, SYSCALL, DETACH, GET_REGISTERS, SET_REGISTERS, SET_MASK = 0x4206, 0x4207, 24, 17, 12, 13, 0x420B
-CONTINUE, GET_MASK, MARK_CALLS = 7, 0x420A, 1
-AT_A_CALL: Final = signal.SIGTRAP | 0x80
 REGISTERS_BYTES = 27 * 8
 RAX, RDX, RSI, RDI, R10, R8, R9, ORIG_RAX, RIP = (8 * place for place in (10, 12, 13, 14, 7, 9, 8, 15, 16))
 ALL_SIGNALS = 2**64 - 1
 BEHIND_CLOCK = 0x200  # Skip this many bytes of the vDSO's unused space, which `clock_patch` uses.
 GETPID, MMAP, MUNMAP = 39, 9, 11
-CLOSE, CONNECT = 3, 42  # These calls have taken effect even if they fail with EINTR.
-ERESTARTNOHAND = 514  # With this result, Linux repeats a call unless a signal handler runs first.
 SCRATCH_BYTES = 4096
 WITHIN_S = 5.0  # The time to wait for a stop. A thread in disk I/O stops only when the I/O has finished.
 _tracing = threading.Lock()  # A process can have only one tracer, and faults can overlap.
@@ -99,24 +110,22 @@ class StoppedThread:
     def __init__(self, pid: int) -> None:
         self.pid = pid
         self._registers = ctypes.create_string_buffer(REGISTERS_BYTES)
-        _trace(SEIZE, pid, 0, MARK_CALLS)
-        _trace(INTERRUPT, pid)
+        trace(SEIZE, pid, 0, MARK_CALLS)
+        trace(INTERRUPT, pid)
         while (reason := _stopped(pid)) < signal.NSIG:  # It has stopped to receive this signal, which must not be lost.
-            _trace(INTERRUPT, pid)
-            _trace(CONTINUE, pid, 0, reason)
-        _trace(GET_REGISTERS, pid, 0, ctypes.addressof(self._registers))
+            trace(INTERRUPT, pid)
+            trace(CONTINUE, pid, 0, reason)
+        trace(GET_REGISTERS, pid, 0, ctypes.addressof(self._registers))
 
     def repeat_interrupted_wait(self) -> None:
         """Let the thread repeat a wait that the stop has failed with EINTR, as it does with `epoll_wait`."""
-        [number] = struct.unpack_from("<q", self._registers, ORIG_RAX)
-        [result] = struct.unpack_from("<q", self._registers, RAX)
-        if result == -errno.EINTR and number >= 0 and number not in (CLOSE, CONNECT):
+        if StoppedCall.from_registers(self._registers.raw).is_interrupted_wait:
             struct.pack_into("<q", self._registers, RAX, -ERESTARTNOHAND)
 
     def detach(self) -> None:
         """Restore the registers, and detach."""
-        _trace(SET_REGISTERS, self.pid, 0, ctypes.addressof(self._registers))
-        _trace(DETACH, self.pid)
+        trace(SET_REGISTERS, self.pid, 0, ctypes.addressof(self._registers))
+        trace(DETACH, self.pid)
 
 
 class Tracee(StoppedThread):
@@ -129,11 +138,9 @@ class Tracee(StoppedThread):
         self._room = start + unused() + BEHIND_CLOCK
         self._end = start + len(image())
         self._page = 0
-        self._mask = ctypes.c_uint64()
-        _trace(GET_MASK, pid, 8, ctypes.addressof(self._mask))
+        self._mask = mask_of(pid)
         # Block all signals, so that they stay pending until the thread is detached.
-        quiet = ctypes.c_uint64(ALL_SIGNALS)
-        _trace(SET_MASK, pid, 8, ctypes.addressof(quiet))
+        set_mask(pid, ALL_SIGNALS)
 
     def put(self, make: Callable[[int], bytes]) -> int:
         """Write data to a scratch area in the process's memory, and return its address.
@@ -158,13 +165,13 @@ class Tracee(StoppedThread):
         wanted |= dict(zip((RDI, RSI, RDX, R10, R8, R9), arguments, strict=False))
         for place, value in wanted.items():
             struct.pack_into("<q", registers, place, value)
-        _trace(SET_REGISTERS, self.pid, 0, ctypes.addressof(registers))
+        trace(SET_REGISTERS, self.pid, 0, ctypes.addressof(registers))
         for _ in ("before", "after"):
             while True:
-                _trace(SYSCALL, self.pid)
+                trace(UNTIL_CALL, self.pid)
                 if _stopped(self.pid) == AT_A_CALL:  # ignore stops caused by another fault
                     break
-        _trace(GET_REGISTERS, self.pid, 0, ctypes.addressof(registers))
+        trace(GET_REGISTERS, self.pid, 0, ctypes.addressof(registers))
         returned: int = struct.unpack_from("<q", registers, RAX)[0]
         if returned < 0:
             raise OSError(-returned, os.strerror(-returned))
@@ -175,7 +182,7 @@ class Tracee(StoppedThread):
         if self._page:
             with suppress(OSError):  # The registers must be restored in any case.
                 self.call(MUNMAP, self._page, SCRATCH_BYTES)
-        _trace(SET_MASK, self.pid, 8, ctypes.addressof(self._mask))
+        set_mask(self.pid, self._mask)
         super().detach()
 
 
@@ -207,7 +214,3 @@ def _stopped(pid: int) -> int:
             os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOHANG)
             return found.si_status
     raise OSError(errno.ETIMEDOUT, f"the process did not stop within {WITHIN_S:g} s")
-
-
-def _trace(request: int, pid: int, address: int = 0, data: int = 0) -> None:
-    call_libc("ptrace", request, pid, address, data)

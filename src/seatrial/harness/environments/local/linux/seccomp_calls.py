@@ -74,6 +74,12 @@ def status_field(thread: int, name: str) -> str:
     return read_proc(f"/proc/{thread}/status").partition(f"\n{name}:")[2].split()[0]
 
 
+def signals_in(thread: int, name: str) -> set[int]:
+    """Return the signals of a mask in a thread's status, such as "SigCgt". Raises OSError."""
+    mask = int(status_field(thread, name), 16)
+    return {bit + 1 for bit in range(mask.bit_length()) if mask >> bit & 1}
+
+
 def copy_descriptor(pid: int, descriptor: int) -> int:
     """Duplicate a descriptor of another process. Raises OSError."""
     process = call_libc("syscall", PIDFD_OPEN, pid, 0)  # Some builds of Python lack `os.pidfd_open`.

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.engine.blocks.marks import has_any_mark
-from seatrial.harness.environments.local.linux.seccomp_calls import REJECTIONS, Call, status_field
-from seatrial.harness.environments.local.linux.signal_guard import fork_guard
+from seatrial.harness.environments.local.linux.seccomp_calls import REJECTIONS, Call, signals_in, status_field
+from seatrial.harness.environments.local.linux.signal_guard import fork_guard, shared_counter
 
 SA_RESTART: Final = 0x10000000
 # A thread's own instructions raise these signals, so they interrupt no call.
@@ -38,6 +38,7 @@ class HarmfulHandlers:
     def __init__(self) -> None:
         self._installed: dict[int, set[int]] = {}  # the processes that have installed one, by signal
         self._guards: set[int] = set()
+        self._signals_seen = shared_counter()
         self._may_lack_guard = False
         self._is_suspended = False
         self._unguarded: set[int] = set()  # the processes that wait for the end of a suspension
@@ -66,6 +67,10 @@ class HarmfulHandlers:
         caught = {number for number, pids in self._installed.items() if any(_catches(pid, number) for pid in pids)}
         return sorted(caught - ENDING_SIGNALS)
 
+    def signals_seen(self) -> int:
+        """Return how many signals the guards have passed on."""
+        return self._signals_seen.value
+
     def guard_for_stop(self, processes: Iterable[int]) -> None:
         """Prepare these processes for all `ENDING_SIGNALS`, because one may pass a stop on with another signal.
 
@@ -77,7 +82,7 @@ class HarmfulHandlers:
 
     def release(self, thread: int) -> None:
         """End the guard of a process whose leak check is about to trace it. That happens when it exits."""
-        guard = _field_of(thread, "TracerPid")
+        guard = _tracer_of(thread)
         if guard in self._guards and _has_leak_check(thread):
             self._end_guard(guard)
 
@@ -108,13 +113,13 @@ class HarmfulHandlers:
         elif not self._is_guarded(pid):
             # Each fork has its own leak check, for which the parent must not lose its guard.
             follows_forks = not _has_leak_check(pid)
-            guard = fork_guard(pid, follows_forks=follows_forks)
+            guard = fork_guard(pid, self._signals_seen, follows_forks=follows_forks)
             if guard:
                 self._guards.add(guard)
             self._may_lack_guard |= not (guard and follows_forks)
 
     def _is_guarded(self, pid: int) -> bool:
-        return _field_of(pid, "TracerPid") in self._guards
+        return _tracer_of(pid) in self._guards
 
     def _reap_guards(self) -> None:
         for guard in list(self._guards):
@@ -151,12 +156,15 @@ def _has_leak_check(pid: int) -> bool:
 
 
 def _catches(pid: int, number: int) -> bool:
-    return bool(_field_of(pid, "SigCgt", 16) >> (number - 1) & 1)
-
-
-def _field_of(pid: int, name: str, base: int = 10) -> int:
-    """Return a number from the status of a process, or 0 if it has exited."""
     try:
-        return int(status_field(pid, name), base)
+        return number in signals_in(pid, "SigCgt")
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
+def _tracer_of(pid: int) -> int:
+    """Return the process that traces this one, or 0 if there is none or it has exited."""
+    try:
+        return int(status_field(pid, "TracerPid"))
     except (FileNotFoundError, ProcessLookupError):
         return 0

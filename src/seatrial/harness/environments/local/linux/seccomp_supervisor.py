@@ -318,6 +318,9 @@ class Supervisor:
     def _do_harmful_signals(self, node: SupervisedNode) -> dict[str, list[int]]:
         return {"signals": node.handlers.signals()}
 
+    def _do_signals_seen(self, node: SupervisedNode) -> dict[str, int]:
+        return {"count": node.handlers.signals_seen()}
+
     def _do_guard_for_stop(self, node: SupervisedNode, processes: list[int]) -> None:
         node.handlers.guard_for_stop(processes)
 

@@ -3,53 +3,67 @@
 Until the seccomp supervisor has received a call, Linux lets a signal interrupt it. If the handler lacks SA_RESTART, the
 call then fails without having run. A *guard* is a process that sees each signal before the handler does, and tells
 Linux to repeat such a call afterwards. It follows its process's threads, and usually its forks, until they call `exec`.
+A guard also repeats the waits that its tracing interrupts (`repeated_waits`).
 
 Invariant: a call that would have waited without the filter, such as a write to a full pipe, still fails with EINTR. A
-guard ends on SIGTERM, and passes on every signal that it has taken before it does.
+guard ends on SIGTERM. Before it does, it passes on every signal that it has taken, and finishes every repeated wait.
 """
 
 from __future__ import annotations
 
 import ctypes
 import errno
+import mmap
 import os
 import signal
-import struct
+import time
 import traceback
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NoReturn
 
-from seatrial.harness.environments.local.linux.host import call_libc
+from seatrial.harness.environments.local.linux.repeated_waits import RepeatedWait
 from seatrial.harness.environments.local.linux.seccomp_calls import Call, status_field
 from seatrial.harness.environments.local.linux.seccomp_exec import FOR_GUARDING
+from seatrial.harness.environments.local.linux.traced_threads import (
+    AT_A_CALL,
+    CONTINUE,
+    DETACH,
+    ERESTARTNOINTR,
+    ERESTARTSYS,
+    INTERRUPT,
+    LISTEN,
+    MARK_CALLS,
+    SEIZE,
+    UNTIL_CALL,
+    call_of,
+    set_result,
+    trace,
+)
 from seatrial.lifetimes.processes import die_with_parent
 
-POKE_REGISTER, CONTINUE, GET_REGISTERS, DETACH, SEIZE, LISTEN = 6, 7, 12, 17, 0x4206, 0x4208
 FORK, VFORK, CLONE, EXEC, STOP = 1, 2, 3, 4, 128  # the events that a tracer is told of
-THREADS: Final = 1 << CLONE | 1 << EXEC
+THREADS: Final = MARK_CALLS | 1 << CLONE | 1 << EXEC
 THREADS_AND_FORKS: Final = THREADS | 1 << FORK | 1 << VFORK
 ALL_THREADS: Final = 0x40000000  # __WALL
-# The fields of `struct user_regs_struct` that describe a system call: r10, r9, r8, rax, rdx, rsi, rdi and orig_rax.
-REGISTERS: Final = struct.Struct("<56x3Qq8x3Qq88x")
-RESULT_OFFSET: Final = 80  # that of rax
-ERESTARTSYS: Final = 512  # Linux repeats the call unless a handler without SA_RESTART runs.
-ERESTARTNOINTR: Final = 513  # Linux always repeats the call.
-ERESTARTNOHAND: Final = 514  # Linux repeats the call unless any handler runs.
-# Linux fails these waits with EINTR even if no handler runs.
-EPOLL_WAITS: Final = (232, 281)  # epoll_wait and epoll_pwait, whose fourth argument is the timeout
-SEMOP: Final = 65
-TIMEOUT_POINTERS: Final = {128: 2, 208: 4, 220: 3, 441: 3}  # of sigtimedwait, io_getevents, semtimedop and epoll_pwait2
+ENDING_S: Final = 5.0  # the time to wait for the end of a repeated wait
+POLL_S: Final = 0.05  # for a signal that a repeated wait withholds
 WAKING: Final = frozenset({signal.SIGCHLD, signal.SIGTERM})
 FILTERED: Final = frozenset(FOR_GUARDING.values())
 
 
-def fork_guard(pid: int, *, follows_forks: bool) -> int | None:
+def shared_counter() -> ctypes.c_uint64:
+    """Return a number that this process shares with the guards that it forks later."""
+    return ctypes.c_uint64.from_buffer(mmap.mmap(-1, ctypes.sizeof(ctypes.c_uint64)))
+
+
+def fork_guard(pid: int, signals_seen: ctypes.c_uint64, *, follows_forks: bool) -> int | None:
     """Return the pid of a new guard once it traces the process, or None if it cannot. On an error, it exits with 1."""
     reader, writer = os.pipe()
     parent, guard = os.getpid(), os.fork()
     if not guard:
-        _run(pid, THREADS_AND_FORKS if follows_forks else THREADS, parent, ready=writer)
+        _run(pid, THREADS_AND_FORKS if follows_forks else THREADS, signals_seen, parent, ready=writer)
     os.close(writer)
     is_tracing = bool(os.read(reader, 1))
     os.close(reader)
@@ -58,7 +72,7 @@ def fork_guard(pid: int, *, follows_forks: bool) -> int | None:
     return guard if is_tracing else None
 
 
-def _run(pid: int, followed: int, parent: int, ready: int) -> NoReturn:
+def _run(pid: int, followed: int, signals_seen: ctypes.c_uint64, parent: int, ready: int) -> NoReturn:
     try:
         die_with_parent(parent)
         # The supervisor's listeners and files must close when it closes them.
@@ -68,23 +82,11 @@ def _run(pid: int, followed: int, parent: int, ready: int) -> NoReturn:
         _seize(pid, followed)
         os.write(ready, b"+")
         with suppress(ChildProcessError):  # No thread is left.
-            _serve()
+            _Guard(signals_seen).serve()
         os._exit(0)
     except BaseException:  # A fork must never return into the supervisor's loop.
         traceback.print_exc()
         os._exit(1)
-
-
-def _serve() -> None:
-    is_ending = False
-    while True:
-        thread, status = os.waitpid(-1, ALL_THREADS | os.WNOHANG)
-        if thread:
-            _resume(thread, status)
-        elif is_ending:
-            return
-        else:
-            is_ending = signal.sigwait(WAKING) == signal.SIGTERM
 
 
 def _numbers_in(directory: str) -> set[int]:
@@ -104,7 +106,7 @@ def _seize(pid: int, followed: int) -> None:
 
 def _seize_thread(thread: int, followed: int) -> None:
     try:
-        call_libc("ptrace", SEIZE, thread, 0, followed)
+        trace(SEIZE, thread, 0, followed)
     except PermissionError:
         is_followed = int(status_field(thread, "TracerPid")) == os.getpid()  # A traced thread has created it.
         has_exited = status_field(thread, "State") in "ZX"
@@ -112,43 +114,80 @@ def _seize_thread(thread: int, followed: int) -> None:
             raise
 
 
-def _resume(thread: int, status: int) -> None:
-    """Let a thread that has stopped go on as if it were not traced."""
-    if not os.WIFSTOPPED(status):
-        return
-    event, number = status >> 16, os.WSTOPSIG(status)
-    with suppress(ProcessLookupError):  # The thread has been killed.
+class _Guard:
+    def __init__(self, signals_seen: ctypes.c_uint64) -> None:
+        self._signals_seen = signals_seen
+        self._waits: dict[int, RepeatedWait] = {}  # by thread
+        self._is_ending = False
+
+    def serve(self) -> None:
+        poll_at = 0.0
+        while not self._is_ending:
+            self._continue_all()
+            if time.monotonic() >= poll_at:
+                poll_at = time.monotonic() + POLL_S
+                self._interrupt(RepeatedWait.withholds_signal)
+            woken = signal.sigtimedwait(WAKING, POLL_S) if self._waits else signal.sigwaitinfo(WAKING)
+            self._is_ending = woken is not None and woken.si_signo == signal.SIGTERM
+        self._interrupt(lambda _: True)
+        self._continue_all()
+        while self._waits and signal.sigtimedwait(WAKING, ENDING_S):
+            self._continue_all()
+
+    def _interrupt(self, must_end: Callable[[RepeatedWait], bool]) -> None:
+        for thread, wait in self._waits.items():
+            with suppress(ProcessLookupError, FileNotFoundError):  # The thread has been killed.
+                if must_end(wait):
+                    trace(INTERRUPT, thread)
+
+    def _continue_all(self) -> None:
+        while True:
+            thread, status = os.waitpid(-1, ALL_THREADS | os.WNOHANG)
+            if not thread:
+                return
+            with suppress(ProcessLookupError, FileNotFoundError):  # The thread has been killed.
+                self._continue(thread, status)
+
+    def _continue(self, thread: int, status: int) -> None:
+        """Let a thread that has stopped go on as if it were not traced."""
+        wait = self._waits.pop(thread, None)
+        if not os.WIFSTOPPED(status):
+            return
+        event, number = status >> 16, os.WSTOPSIG(status)
         if event == EXEC:  # The new program has no handlers.
-            call_libc("ptrace", DETACH, thread, 0, 0)
-        elif event == STOP and number != signal.SIGTRAP:  # The process is paused until SIGCONT.
-            call_libc("ptrace", LISTEN, thread, 0, 0)
-        elif event:
-            call_libc("ptrace", CONTINUE, thread, 0, 0)
+            trace(DETACH, thread)
+            return
+        if wait:
+            is_entering = number == AT_A_CALL and call_of(thread).result == -errno.ENOSYS
+            if is_entering:
+                self._follow(wait)
+                return
+            wait.finish()
+        if event == STOP and number != signal.SIGTRAP:  # The process is paused until SIGCONT.
+            trace(LISTEN, thread)
+        elif event or number == AT_A_CALL:
+            trace(CONTINUE, thread)
         else:
-            _undo_interruption(thread)
-            call_libc("ptrace", CONTINUE, thread, 0, number)
+            self._pass_on(thread, number)
 
+    def _pass_on(self, thread: int, number: int) -> None:
+        """Deliver a signal. If it has interrupted a call only because of the filter or the guard, undo that."""
+        self._signals_seen.value += 1
+        call = call_of(thread)
+        if call.result == -ERESTARTSYS and call.number in FILTERED:
+            if not Call(thread, call.number, call.arguments, _open_memory).would_wait():
+                set_result(thread, -ERESTARTNOINTR)
+        elif not self._is_ending and (wait := RepeatedWait.begin(thread, call, number)):
+            self._follow(wait)
+            return
+        trace(CONTINUE, thread, 0, number)
 
-def _undo_interruption(thread: int) -> None:
-    """Have a thread repeat its call if a signal has interrupted it only because of the filter or the guard."""
-    registers = ctypes.create_string_buffer(REGISTERS.size)
-    call_libc("ptrace", GET_REGISTERS, thread, 0, registers)
-    fourth, sixth, fifth, result, third, second, first, number = REGISTERS.unpack(registers.raw)
-    arguments = [first, second, third, fourth, fifth, sixth]
-    if result == -ERESTARTSYS and number in FILTERED:
-        if not Call(thread, number, arguments, _open_memory).would_wait():
-            call_libc("ptrace", POKE_REGISTER, thread, RESULT_OFFSET, -ERESTARTNOINTR)
-    elif result == -errno.EINTR and _is_wait_without_timeout(number, arguments):
-        # Even an ignored signal wakes a traced thread. A wait with a timeout is not repeated, since it might never end.
-        call_libc("ptrace", POKE_REGISTER, thread, RESULT_OFFSET, -ERESTARTNOHAND)
-
-
-def _is_wait_without_timeout(number: int, arguments: list[int]) -> bool:
-    if number in EPOLL_WAITS:
-        return ctypes.c_int(arguments[3]).value < 0
-    if number in TIMEOUT_POINTERS:
-        return not arguments[TIMEOUT_POINTERS[number]]
-    return number == SEMOP
+    def _follow(self, wait: RepeatedWait) -> None:
+        """Let a thread run until it enters or leaves its wait. It leaves that at once if the guard is ending."""
+        if self._is_ending:
+            trace(INTERRUPT, wait.thread)
+        trace(UNTIL_CALL, wait.thread)
+        self._waits[wait.thread] = wait
 
 
 def _open_memory(thread: int) -> int:
