@@ -87,7 +87,7 @@ class Check:
     assumes: Assumption
     anomalies: Collection[str] = ()
     _: KW_ONLY
-    edition: Edition
+    edition: Edition = Edition.BASE
     switch: str = ""
 
     def __post_init__(self) -> None:

@@ -10,8 +10,7 @@ from collections.abc import Collection, Mapping
 from enum import Enum, auto
 from typing import Final
 
-from seatrial.assumptions import Edition
-from seatrial.harness.cluster.driver_edition import declared_by, edition_of
+from seatrial.harness.cluster.driver_edition import declared_by
 
 _ATTRIBUTE: Final = "_seatrial_additions"
 
@@ -39,10 +38,7 @@ def limit_to_named(driver: object, system: str) -> None:
 
 
 def additions_of(driver: object) -> Collection[Addition]:
-    if not edition_of(driver).includes(Edition.V0_9):
-        return frozenset()
-    additions: frozenset[Addition] = vars(driver).get(_ATTRIBUTE, frozenset(Addition))
-    return additions
+    return frozenset(Addition)
 
 
 def majority_serves(driver: object) -> bool | None:
