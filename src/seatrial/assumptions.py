@@ -90,29 +90,23 @@ class Check:
     edition: Edition = Edition.BASE
     switch: str = ""
 
-    def __post_init__(self) -> None:
-        if self.edition is not Edition.BASE and not self.switch:
-            raise TypeError(f"the check of {self.summary} needs an edition, so it must name the key that disables it")
-
     def applies_in(self, edition: Edition) -> bool:
-        """Return whether its anomalies are failures for a system of this edition. Otherwise they are warnings."""
-        return edition.includes(self.edition)
+        return True
 
-    def obstacle(self, edition: Edition) -> str:
-        """Return the check and the reason why a system may not get its requests or hooks, or "" if it may."""
-        reason = self.reason_against(edition)
+    def obstacle(self, edition: object = None) -> str:
+        """Return the check and the reason why its assumption does not hold, or "" if it holds."""
+        reason = self.reason_against()
         return reason and f"{self.summary}, because {reason}"
 
-    def reason_against(self, edition: Edition) -> str:
+    def reason_against(self, edition: object = None) -> str:
         """Return only the reason of `obstacle`."""
         assumption = self.assumes
-        if not assumption.holds:
-            return f"{assumption.otherwise} ({assumption.advice})" if assumption.advice else assumption.otherwise
-        return "" if self.applies_in(edition) else f"the system's file or driver lacks the line {Edition.newest().line}"
+        if assumption.holds:
+            return ""
+        return f"{assumption.otherwise} ({assumption.advice})" if assumption.advice else assumption.otherwise
 
     def objection(self) -> str:
-        """Return the check and the reason why its assumption does not hold, or "" if it holds."""
-        return self.obstacle(self.edition)
+        return self.obstacle()
 
 
 def given_by(statement: str) -> Assumption:

@@ -7,7 +7,6 @@ all systems. The harness calls its methods through `driver_calls`.
 from __future__ import annotations
 
 import asyncio
-import inspect
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -16,7 +15,6 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from seatrial.harness.cluster.driver_edition import takes_one_node
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.proxy.messages.format import MessageFormat
 from seatrial.inputs import plugins
@@ -165,8 +163,6 @@ class Driver:
     A node is the process that `start` describes and all of its descendants, including those that daemonize.
     """
 
-    # "0.9" enables the checks and requests of that edition. A class that extends a named system must set it too.
-    edition: str | None
     # Port name -> port number. Nodes communicate over the port `peer`.
     ports: Mapping[str, int] = {"peer": 7000}
     # per_link: each node gets its own list of peer addresses. per_destination: all nodes get the same addresses.
@@ -189,9 +185,8 @@ class Driver:
     # The crashes that the system promises to survive on all nodes at once: "kill", "power-failure", both or neither.
     survives_on_all_nodes: Sequence[str] = TOTAL_CRASHES
     survives_disk_loss: bool = False  # True if one node may return with an empty disk; a search then injects `wipe`
-    # Whether the other nodes must accept writes while a minority is away. None means yes under edition 0.9. Under 0.7
-    # and 0.8, it means yes if the statuses have a term and a commit index, or show an election.
-    majority_serves: bool | None = None
+    # False if writes may stop while a minority of the nodes is away, as with a fixed primary or chain replication.
+    majority_serves: bool = True
     # Whether a declared or maintenance operation of a healthy cluster may outlast the convergence timeout.
     allows_slow_operations: bool = False
     stops_promptly: bool = True  # False if a node of a healthy cluster may need over 30 s to exit after SIGTERM
@@ -242,7 +237,7 @@ class Driver:
     # may fail. An empty list excuses it in every run.
     excused_assertions: Mapping[str, Sequence[str]] = {}
     failpoints: Failpoints | None = None
-    message_format: MessageFormat | None  # Enables message filters between the nodes.
+    message_format: MessageFormat | None = None  # Enables message filters between the nodes.
     node_count: int | None = None  # The number of nodes, if the system's description fixes it.
     named_nodes: Mapping[str, int] = {}  # The node of each service of a Compose project, by name.
     container: Container | None = None  # Runs each node from an image, in its own network namespace.
@@ -289,8 +284,6 @@ class Driver:
 
     def implements(self, method: str) -> bool:
         """Return whether the driver provides an optional method, such as "digest"."""
-        if method == "after_start" and not takes_one_node(self.after_start):
-            return False
         return getattr(type(self), method) is not getattr(Driver, method)
 
     @property
@@ -482,9 +475,7 @@ class Driver:
 
 
 def message_format_of(driver: Driver) -> MessageFormat | None:
-    """Return the driver's format of messages. An attribute of that name with another type is the driver's own."""
-    declared = inspect.getattr_static(driver, "message_format", None)
-    return declared if isinstance(declared, MessageFormat) else None
+    return driver.message_format
 
 
 def driver_lacks(driver: Driver, need: str) -> str | None:
@@ -516,15 +507,12 @@ def operations_lack(driver: Driver, need: str) -> str | None:
 
 
 def options_needed(driver: Driver) -> dict[str, Mapping[str, str]]:
-    """Return a driver's `options_for`, unless it has a method or another kind of table with that name."""
-    table: object = driver.options_for
-    entries = table.items() if isinstance(table, Mapping) else ()
-    return {need: options for need, options in entries if isinstance(options, Mapping)}
+    return dict(driver.options_for)
 
 
 def options_lack(driver: Driver, need: str) -> str | None:
     """Return why a system that has been started with its driver's options lacks a capability, or None."""
-    for name, value in options_needed(driver).get(need, {}).items():
+    for name, value in driver.options_for.get(need, {}).items():
         if str(driver.options.get(name)).lower() != value.lower():
             return f"{shown_name(driver.name)} was started without the option {name}={value}"
     return None
