@@ -16,7 +16,6 @@ from kafka.admin import KafkaAdminClient
 from kafka.structs import TopicPartition
 
 from seatrial.api import Driver, Effect, Fault, Node, Rng, Service, Status, Target
-from seatrial.systems.editions import clients_with
 from seatrial.systems.java import CHEAP_START, java_lacks
 
 if TYPE_CHECKING:
@@ -34,9 +33,9 @@ KRAFT_VERSION = "kraft.version"  # With 1, the quorum of controllers is dynamic.
 def operations_clients() -> dict[str, type]:
     if not HAS_KAFKA_PYTHON_3:
         return {}
-    from seatrial.systems.kafka_operations import AdminOperations
+    from seatrial.systems.kafka_users import UserOperations
 
-    return {"operations": AdminOperations}
+    return {"operations": UserOperations}
 
 
 class Kafka(Driver):
@@ -70,10 +69,6 @@ class Kafka(Driver):
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
-        if HAS_KAFKA_PYTHON_3:
-            from seatrial.systems.kafka_users import UserOperations
-
-            self.clients = clients_with(UserOperations, self, Kafka)
         if (version or "").startswith("3."):  # The consumer protocol is available from 4.0.
             self.search_workloads = [name for name in self.search_workloads if name != "consumers"]
         self.is_before_3_9 = bool(re.match(r"3\.[0-8]\.", version or ""))

@@ -18,9 +18,7 @@ from nats.js.errors import BadRequestError, NotFoundError
 
 from seatrial.api import Client, Driver, Node, NotReady, Service, Status, http_request
 from seatrial.systems.documented import POWER, RESTARTS, lost_in
-from seatrial.systems.editions import clients_with
 from seatrial.systems.nats_changes import REPLICAS_MAX, StreamChanges
-from seatrial.systems.nats_operations import StreamOperations
 from seatrial.systems.nats_requests import PREFIX, TENANT
 from seatrial.systems.nats_streams import Queue, Stream, connected
 from seatrial.systems.versions import too_old
@@ -109,7 +107,7 @@ class Nats(Driver):
     client_ports = ("client", "monitor")
     service = Service("client", {"NATS_URL": "nats://{primary}"})
     links = "per_destination"  # the servers discover each other, so each has a single address
-    clients = {"kv": Registers, "stream": Stream, "queue": Queue, "operations": StreamOperations}
+    clients = {"kv": Registers, "stream": Stream, "queue": Queue, "operations": StreamChanges}
     search_workloads = ("stream", "queue")
     survives_disk_loss = True
     failover_time = 8
@@ -129,7 +127,6 @@ class Nats(Driver):
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
-        self.clients = clients_with(StreamChanges, self, Nats)
         self.removals: Counter[int] = Counter()
         if self.release < FIRST_TO_SURVIVE_DISK_LOSS:
             self.survives_disk_loss = False

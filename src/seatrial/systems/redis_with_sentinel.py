@@ -16,7 +16,6 @@ from redis.exceptions import ResponseError
 
 from seatrial.api import Address, Client, Driver, Node, Service, Status
 from seatrial.systems.documented import FAILOVERS, RESTARTS, lost_in
-from seatrial.systems.editions import clients_with
 from seatrial.systems.redis_operations import DataOperations
 
 OPTIONS = {
@@ -126,7 +125,7 @@ class Redis(Driver):
     service = Service("peer", {"REDIS_URL": "redis://{primary}"}, "redis")
     failover_time = 2
     links = "per_destination"
-    clients = {"kv": Registers, "txn": Lists, "queue": Queue, "stream": Stream}
+    clients = {"kv": Registers, "txn": Lists, "queue": Queue, "stream": Stream, "operations": DataOperations}
     search_workloads = ("txn", "queue", "stream")
     tunables = {
         "repl_backlog_size": (None, "16kb"),
@@ -141,7 +140,6 @@ class Redis(Driver):
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
         self.critical_processes = (Path(self.program).name,)  # The server is a child of the sentinel.
-        self.clients = clients_with(DataOperations, self, Redis)
 
     def packages(self) -> dict[str, Any]:
         if self.is_user_build:

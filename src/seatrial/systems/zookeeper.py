@@ -17,9 +17,8 @@ from kazoo.security import make_digest_acl_credential
 
 from seatrial.api import Driver, Node, Service, Status
 from seatrial.systems.documented import POWER, lost_in
-from seatrial.systems.editions import clients_with
 from seatrial.systems.java import CHEAP_START, java_lacks
-from seatrial.systems.zookeeper_operations import Session, TreeOperations, refused
+from seatrial.systems.zookeeper_sessions import Session, refused
 from seatrial.systems.zookeeper_trees import Trees
 
 # The library's threads can report a lost connection after the run's log is closed. This keeps that off the terminal.
@@ -101,7 +100,7 @@ class ZooKeeper(Driver):
     failover_time = 3
     leaders_share_terms = False
     client_ports = ("client",)
-    clients = {"kv": Registers, "operations": TreeOperations}
+    clients = {"kv": Registers, "operations": Trees}
     survives_disk_loss = True
     start_timeout = 60
     explore_options = {"snapCount": 20, "preAllocSize": 64}  # The size is in kB.
@@ -119,7 +118,6 @@ class ZooKeeper(Driver):
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
-        self.clients = clients_with(Trees, self, ZooKeeper)
         self.led: dict[int, int] = {}  # epoch -> its leader
         self.configured: set[int] = set()
         if re.match(r"3\.[0-5]\.", version or ""):  # In these releases, an empty node votes.

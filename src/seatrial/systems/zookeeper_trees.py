@@ -11,9 +11,10 @@ from kazoo.protocol.serialization import Create2
 from kazoo.security import ACL, OPEN_ACL_UNSAFE, Id
 
 from seatrial.api import abridged, operation
-from seatrial.systems.zookeeper_operations import QUOTAS, Session, commit, refused
+from seatrial.systems.zookeeper_sessions import Session, commit, refused
 
 CONTAINER, WITH_TTL = 4, 5  # flags of a new znode
+QUOTAS = "/zookeeper/quota"
 ANY_VERSION = -1
 SAMPLED_MAX = 3  # children from each end of a znode's list
 STAT_FIELDS = ("czxid", "mzxid", "pzxid", "ctime", "mtime", "version", "cversion", "aversion", "ephemeralOwner")

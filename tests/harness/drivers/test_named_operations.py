@@ -10,7 +10,6 @@ from collections import Counter
 import pytest
 
 from seatrial.api import Address, Node, Request, Rng
-from seatrial.assumptions import Edition
 from seatrial.harness.drivers.registry import by_name
 from seatrial.harness.operations.operations_workload import OperationsWorkload
 from seatrial.history import OpType
@@ -26,7 +25,7 @@ def workload_of(system, library):
     ("system", "library", "creator", "last_reset"),
     [
         ("etcd", "seatrial", "put", []),
-        ("kafka", "seatrial.systems.kafka_operations", "create-topic", ["delete-topic"]),
+        ("kafka", "seatrial.systems.kafka_users", "create-topic", ["delete-topic"]),
         ("nats", "nats", "create-stream", ["delete-stream"]),
         ("redis", "redis", "set", ["delete-all"]),
         ("zookeeper", "kazoo", "create", ["delete-tree"]),
@@ -38,29 +37,11 @@ def test_the_first_change_creates_an_object_and_the_last_reset_discards_it(syste
     assert [one.name for one in changes if one.resets][-1:] == last_reset
 
 
-@pytest.mark.parametrize(
-    ("attributes", "has_them"),
-    [
-        ({}, False),
-        ({"edition": "enterprise"}, False),
-        ({"edition": property(lambda self: 1 / 0)}, False),
-        *(({"edition": edition.value}, edition is not Edition.BASE) for edition in Edition),
-    ],
-)
-def test_a_subclass_of_redis_gets_the_operations_only_with_the_edition(attributes, has_them):
+@pytest.mark.parametrize("has_operations", [True, False])
+def test_redis_excuses_a_changed_answer_only_if_its_client_does_not_wait_for_the_replicas(has_operations):
     module = pytest.importorskip("seatrial.systems.redis_with_sentinel", exc_type=ImportError)
-    driver = type("Mine", (module.Redis,), attributes)()
-    assert ("operations" in driver.clients) == has_them
-    assert bool(driver.documented("answer-changed", {"kill"})) != has_them
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("module", "name"), [("nats_jetstream", "Nats"), ("zookeeper", "ZooKeeper")])
-def test_a_subclass_without_the_edition_keeps_the_released_operations(module, name):
-    named = getattr(pytest.importorskip(f"seatrial.systems.{module}", exc_type=ImportError), name)
-    for driver, draws in ((named(), True), (type("Mine", (named,), {})(), False)):
-        changes = OperationsWorkload(kind=driver.clients["operations"]).requests.changes
-        assert {one.arguments is not None for one in changes} == {draws}
+    driver = type("Mine", (module.Redis,), {} if has_operations else {"clients": {"kv": module.Registers}})()
+    assert bool(driver.documented("answer-changed", {"kill"})) != has_operations
 
 
 @pytest.fixture

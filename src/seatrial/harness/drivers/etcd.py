@@ -28,7 +28,6 @@ from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.packages.package_managers import pip_command
-from seatrial.harness.operations.etcd.base_operations import BaseOperations
 from seatrial.harness.operations.etcd.operations import TIMEOUTS, EtcdOperations
 from seatrial.inputs.python_packages import install_command
 from seatrial.inputs.suggestions import unknown_name_message
@@ -76,7 +75,7 @@ class EtcdDriver(Driver):
     leaders_share_terms = False
     default_workloads = ("kv", "set", "kv-txn")
     search_workloads = ("watch", "txn")
-    clients: Mapping[str, type] = {"operations": BaseOperations}
+    clients: Mapping[str, type] = {"operations": EtcdOperations}
     maintenance = ("defragment", "compact")
     tunables: Mapping[str, Sequence[object]] = {
         "snapshot_count": (None, 20, 500),
@@ -96,8 +95,6 @@ class EtcdDriver(Driver):
             if name not in OPTIONS:
                 raise ValueError(unknown_name_message("option of etcd", name, OPTIONS))
         super().__init__(version, {**FLAGS, **(options or {})})
-        if self.clients is EtcdDriver.clients:
-            self.clients = {"operations": EtcdOperations}
         self._peer_scheme = "https" if str(self.options.get(PEER_TLS)).lower() == "true" else "http"
         self._node_of_member: dict[str, int] = {}
         self._added: set[int] = set()  # The nodes that have been added to the running cluster.

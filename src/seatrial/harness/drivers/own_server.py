@@ -88,8 +88,7 @@ class OwnDriver(Driver):
         # Also accept Kafka's spelling of option names, with dots or hyphens.
         others = {name.replace(".", "_").replace("-", "_"): value for name, value in self.options.items()}
         self._clients = OwnClients(others)
-        # Pass the journal in an environment variable. An earlier release of the server, as used in a rolling upgrade,
-        # would reject an unknown flag.
+        # Pass the journal in an environment variable. The older build of a rolling upgrade may not know a flag for it.
         journal = others.get("test_journal")
         self._environment = {"SEATRIAL_TEST_JOURNAL": str(journal)} if journal else {}
         self._flags = _flags({name: value for name, value in others.items() if name != "test_journal"})
