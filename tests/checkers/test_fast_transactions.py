@@ -118,11 +118,12 @@ def test_a_long_check_draws_a_bar_on_a_terminal_and_erases_it(monkeypatch: pytes
         def flush(self) -> None:
             drawn.set()
 
+    monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setattr("sys.stderr", terminal := Terminal())
     monkeypatch.setattr(check_progress, "DELAY_S", 0)
     with check_progress.progress_bar():
         assert drawn.wait(30)
-    assert "] checking, " in terminal.getvalue() and terminal.getvalue().endswith("\r\x1b[K")
+    assert "checking, " in terminal.getvalue() and terminal.getvalue().endswith("\x1b[2K")
 
 
 @pytest.mark.parametrize("read", [[1.5], ["1"], [[1]], "1", 1, {}, [True]])

@@ -20,7 +20,7 @@ def test_check_imports_no_client_and_no_page(tmp_path: Path) -> None:
     history.write_text(HISTORY)
     program = (
         "import sys; from seatrial.cli.parser import run_arguments; status = run_arguments(sys.argv[1:]); "
-        "print(status, sorted({name.split('.')[0] for name in sys.modules}))"
+        "print(status, sorted(sys.modules))"
     )
     done = subprocess.run(
         [sys.executable, "-c", program, "check", str(history)], capture_output=True, text=True, timeout=60, check=True
@@ -28,7 +28,7 @@ def test_check_imports_no_client_and_no_page(tmp_path: Path) -> None:
     status, _, imported = done.stdout.splitlines()[-1].partition(" ")
     assert status == "0"
     assert "'msgspec'" in imported
-    needless = ("aiokafka", "asyncio", "confluent_kafka", "httpx", "jinja2", "psutil", "rich")
+    needless = ("aiokafka", "asyncio", "confluent_kafka", "httpx", "jinja2", "psutil", "rich.console")
     assert not [name for name in needless if repr(name) in imported]
 
 

@@ -12,9 +12,7 @@ from typing import Final
 from seatrial.checkers.budget import progress
 
 DELAY_S: Final = 2.0
-_TICK_S: Final = 0.2
 _WIDTH: Final = 30
-_CLEAR: Final = "\r\x1b[K"
 
 
 @contextlib.contextmanager
@@ -36,13 +34,15 @@ def progress_bar() -> Iterator[None]:
 def _draw(done: threading.Event, begun: float) -> None:
     if done.wait(DELAY_S):
         return
-    while True:
-        share, seconds = progress.share_read(), time.monotonic() - begun
-        if share is None:  # the length of a search is unknown, so a short bar moves instead
-            stage, bar = "checking", " " * (int(seconds / _TICK_S) % (_WIDTH - 2)) + "==="
-        else:
-            stage, bar = f"reading {share:.0%}", "=" * round(share * _WIDTH)
-        print(f"{_CLEAR}[{bar:{_WIDTH}}] {stage}, {seconds:.0f} s", end="", file=sys.stderr, flush=True)
-        if done.wait(_TICK_S):
-            print(_CLEAR, end="", file=sys.stderr, flush=True)
-            return
+    # A short check would spend much of its time on these imports.
+    from rich.progress_bar import ProgressBar
+
+    from seatrial.text.display import REDRAW_EVERY_S, Display
+
+    with contextlib.closing(Display(sys.stderr)) as display:
+        while display.is_live and not done.is_set():
+            share = progress.share_read()
+            stage = "checking" if share is None else f"reading {share:.0%}"
+            bar = ProgressBar(total=1, completed=share or 0, width=_WIDTH, pulse=share is None)
+            display.show(f"{stage}, {time.monotonic() - begun:.0f} s", bar)
+            done.wait(REDRAW_EVERY_S)

@@ -9,8 +9,10 @@ import shutil
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Final
-from unicodedata import east_asian_width
+from typing import Final, TextIO
+
+import rich
+from rich.cells import cell_len, chop_cells
 
 from seatrial.text.terminal import printable_block, printable_line
 
@@ -25,6 +27,7 @@ class Paragraph:
     """Text that is wrapped beside a label.
 
     Attributes:
+        style: A style of rich, such as "bold red".
         keep: The number of rows to which the text may be shortened, or None if it must be complete.
         rank: Paragraphs of a higher rank are shortened first.
         verbatim: Whether to leave the wrapping to the terminal, so that the text can be copied.
@@ -52,18 +55,18 @@ def lay_out(
     paragraphs: Sequence[Paragraph], rows_max: int | None = ROWS, columns: int = COLUMNS
 ) -> list[tuple[str, str, str]]:
     """Return the label, text and style of each line. Paragraphs are shortened until `rows_max` rows hold them."""
-    wrapped = [_lines(one, columns, shorten=rows_max is not None) for one in paragraphs]
+    blocks = [_lines(one, columns, shorten=rows_max is not None) for one in paragraphs]
 
     def rows_in(lines: Sequence[tuple[str, str]]) -> int:
         return sum(_rows(label + text, columns) for label, text in lines)
 
-    excess = 0 if rows_max is None else sum(map(rows_in, wrapped)) - rows_max
+    excess = 0 if rows_max is None else sum(map(rows_in, blocks)) - rows_max
     for place in sorted(range(len(paragraphs)), key=lambda place: (paragraphs[place].rank, place), reverse=True):
         if excess > 0:
-            shorter = _shortened(paragraphs[place], wrapped[place], excess, columns)
-            excess -= rows_in(wrapped[place]) - rows_in(shorter)
-            wrapped[place] = shorter
-    return [(*line, one.style) for one, lines in zip(paragraphs, wrapped, strict=True) for line in lines]
+            shorter = _shortened(paragraphs[place], blocks[place], excess, columns)
+            excess -= rows_in(blocks[place]) - rows_in(shorter)
+            blocks[place] = shorter
+    return [(*line, one.style) for one, lines in zip(paragraphs, blocks, strict=True) for line in lines]
 
 
 def _shortened(paragraph: Paragraph, lines: list[tuple[str, str]], excess: int, columns: int) -> list[tuple[str, str]]:
@@ -80,14 +83,32 @@ def _shortened(paragraph: Paragraph, lines: list[tuple[str, str]], excess: int, 
 
 def _whole_words(text: str, columns: int) -> str:
     """Return the start of a text that is at most `columns` wide. Only a single word that is too long is cut."""
-    start, *rest = _split(text, columns)
-    ends_a_word = not rest or rest[0].startswith(" ")
+    start = _start(text, columns)
+    ends_a_word = start == text or text.startswith(f"{start} ")
     return start if ends_a_word else start.rpartition(" ")[0].rstrip() or start
 
 
-def as_text(paragraphs: Sequence[Paragraph], rows_max: int | None = None) -> str:
-    """Return paragraphs as they are printed on standard output, without styles."""
-    return "\n".join((label + text).rstrip() for label, text, _ in lay_out(paragraphs, rows_max, terminal_columns()))
+def as_text(paragraphs: Sequence[Paragraph], rows_max: int | None = None, *, in_color: bool = False) -> str:
+    """Return paragraphs as they are printed on standard output. In color, a label without a style is dim."""
+    lines = lay_out(paragraphs, rows_max, terminal_columns())
+    if not in_color:
+        return "\n".join((label + text).rstrip() for label, text, _ in lines)
+    return "\n".join(_colored(*line) for line in lines)
+
+
+def wants_color(stream: TextIO) -> bool:
+    from rich.console import Console
+
+    console = Console(file=stream)
+    return console.color_system is not None and not console.no_color
+
+
+def _colored(label: str, text: str, style: str) -> str:
+    from rich.style import Style
+
+    line = (label + text).rstrip()
+    styled = line if style else label.rstrip()
+    return Style.parse(style or "dim").render(styled) + line.removeprefix(styled)
 
 
 def first_screen(text: str) -> str:
@@ -108,40 +129,30 @@ def rows_of(lines: Sequence[str], columns: int = COLUMNS) -> int:
 
 def clipped(text: str, columns: int) -> str:
     """Return the start of a line, at most `columns` wide."""
-    return text if _width(text) <= columns else _split(text[:columns], columns - 2)[0] + " …"
+    return text if cell_len(text) <= columns else _start(text[:columns], columns - 2) + " …"
 
 
 def without_middle(text: str, columns: int) -> str:
     """Shorten an error message to one row. Its start names the error, and its end gives the cause."""
     text = _clean(text)
-    if _width(text) <= columns:
+    if cell_len(text) <= columns:
         return text
     name, *causes = text.split(": ")
     if causes:
-        while len(causes) > 1 and _width(f"{name} … {': '.join(causes)}") > columns:
+        while len(causes) > 1 and cell_len(f"{name} … {': '.join(causes)}") > columns:
             del causes[0]
-        shorter = f"{_split(name, columns // 2)[0]} … {': '.join(causes)}"
+        shorter = f"{_start(name, columns // 2)} … {': '.join(causes)}"
         text = shorter if len(shorter) < len(text) else text
-    if _width(text) <= columns:
+    if cell_len(text) <= columns:
         return text
-    start = _split(text.partition(" … ")[0], columns // 3)[0]
-    end = _split(text[::-1], columns - _width(start) - 3)[0][::-1]
+    start = _start(text.partition(" … ")[0], columns // 3)
+    end = _start(text[::-1], columns - cell_len(start) - 3)[::-1]
     return f"{start} … {end.split(' ', 1)[-1]}"
 
 
-def _width(text: str) -> int:
-    return len(text) if text.isascii() else len(text) + sum(east_asian_width(one) in "WF" for one in text)
-
-
-def _split(text: str, columns: int) -> list[str]:
-    """Split text into at least one piece, each at most `columns` wide."""
-    pieces, used = [""], 0
-    for character in text:
-        if (used := used + _width(character)) > columns:
-            pieces.append("")
-            used = _width(character)
-        pieces[-1] += character
-    return pieces
+def _start(text: str, columns: int) -> str:
+    """Return as much of a text as is at most `columns` wide."""
+    return next(iter(chop_cells(text, columns)), "")
 
 
 def _clean(text: str) -> str:
@@ -149,7 +160,7 @@ def _clean(text: str) -> str:
 
 
 def _rows(line: str, columns: int = COLUMNS) -> int:
-    return max(1, -(-_width(line) // columns))
+    return max(1, -(-cell_len(line) // columns))
 
 
 def _lines(paragraph: Paragraph, columns: int, *, shorten: bool) -> list[tuple[str, str]]:
@@ -159,20 +170,24 @@ def _lines(paragraph: Paragraph, columns: int, *, shorten: bool) -> list[tuple[s
     text = paragraph.text[:CHARACTERS_MAX] if shorten and paragraph.keep is not None else paragraph.text
     # The text may come from a node or a user, so only its first line may start in the first column.
     parts = text.split("\n") if label else printable_block(text).split("\n")
-    lines = [line for part in parts for line in _wrap(_clean(part), columns - len(label), has_label=bool(label))]
+    lines = [line for part in parts for line in wrapped(part, columns - len(label), has_label=bool(label))]
     return [(" " * len(label) if number else label, line) for number, line in enumerate(lines)]
 
 
-def _wrap(text: str, columns: int, *, has_label: bool) -> list[str]:
-    """Break text at spaces. Further lines are indented, unless a label already sets them off."""
-    indent = text[: min(len(text) - len(text.lstrip(" ")), columns // 4)]
+def wrapped(text: str, columns: int, *, has_label: bool = False) -> list[str]:
+    """Break one line of text at spaces. Further lines are indented, unless a label already sets them off."""
+    text = _clean(text).rstrip()
+    words = text.lstrip(" ")
+    indent = " " * min(len(text) - len(words), columns // 4)
+    if cell_len(indent + words) <= columns:
+        return [indent + words]
     hanging = indent + "  " if indent or not has_label else ""
-    lines, gap = [indent], ""
-    for word in text.lstrip(" ").split(" "):
-        for part in _split(word, columns - len(hanging)):
-            if _width(lines[-1] + gap + part) <= columns:
-                lines[-1] += gap + part
-            else:
-                lines.append(hanging + part)
-            gap = " "
-    return [line.rstrip() for line in lines]
+    first, *_ = _broken(words, columns - len(indent))
+    others = _broken(words.removeprefix(first).lstrip(), columns - len(hanging))
+    return [indent + first, *(hanging + line for line in others)]
+
+
+def _broken(text: str, columns: int) -> list[str]:
+    from rich.text import Text  # The import is slow, and a short summary needs none.
+
+    return [line.plain.rstrip() for line in Text(text).wrap(rich.get_console(), max(columns, 2))]

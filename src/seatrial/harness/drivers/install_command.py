@@ -15,13 +15,13 @@ import re
 import struct
 import subprocess
 import time
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import IO, Final
 
-from seatrial.cache import cache_directory
+from seatrial.cache import cache_directory, locked
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers.packages.package_managers import announce, pause, run_to_end
 from seatrial.harness.drivers.toml_driver import TomlDriver
@@ -50,16 +50,16 @@ def install_once(command: str, directory: Path, run_id: str) -> None:
     name = hashlib.sha256(repr((str(directory.resolve()), command)).encode()).hexdigest()[:24]
     record = cache_directory() / "installs" / f"{name}.json"
     try:
-        record.parent.mkdir(parents=True, exist_ok=True)
-        with record.open("a+") as file:
-            _wait_for(partial(_lock_record, file), command)
+        with locked(record.with_suffix(".lock"), TIMEOUT_S, partial(pause, 0)), record.open("a+") as file:
             errors = _read(file)
             if run_id not in errors:
                 with _opened(directory) as descriptor:
-                    _wait_for(partial(_claim, descriptor, INSTALLING, (INSTALLING, STARTING)), command)
+                    _claim_for_install(descriptor)
                     errors[run_id] = _run(command, directory)
                 file.truncate(0)
                 json.dump(dict([*errors.items()][-RUNS_KEPT:]), file)
+    except TimeoutError:
+        raise CannotRunHere(f"another process is still running `{command}`") from None
     except OSError as error:
         raise CannotRunHere(f"cannot run `{command}` ({error}); set XDG_CACHE_HOME to a writable directory") from error
     if errors[run_id]:
@@ -91,20 +91,12 @@ def _opened(directory: Path) -> Iterator[int]:
         os.close(descriptor)
 
 
-def _wait_for(try_lock: Callable[[], bool], command: str) -> None:
+def _claim_for_install(directory: int) -> None:
     deadline = time.monotonic() + TIMEOUT_S
-    while not try_lock():
+    while not _claim(directory, INSTALLING, (INSTALLING, STARTING)):
         if time.monotonic() > deadline:
-            raise CannotRunHere(f"another process is still running `{command}`")
+            raise TimeoutError
         pause(LOCK_POLL_S)
-
-
-def _lock_record(file: IO[str]) -> bool:
-    try:
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
 
 
 def _claim(directory: int, byte: int, conflicting: Sequence[int]) -> bool:

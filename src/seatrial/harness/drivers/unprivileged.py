@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from seatrial.harness.drivers.packages.installer import cache_directory
+from seatrial.harness.drivers.packages.installer import packages_directory
 
 NOBODY: Final = 65534
 CAP_DAC_READ_SEARCH: Final = 2
@@ -29,7 +29,7 @@ def as_nobody(argv: Sequence[object], directory: Path) -> Sequence[object]:
     for path in (directory, *directory.rglob("*")):  # A disk fault may have restored files as root.
         os.chown(path, NOBODY, NOBODY, follow_symlinks=False)
     command = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
-    if not all(map(_reachable, (directory, cache_directory(), Path(sys.prefix), Path(sys.base_prefix)))):
+    if not all(map(_reachable, (directory, packages_directory(), Path(sys.prefix), Path(sys.base_prefix)))):
         # Containers lack CAP_DAC_READ_SEARCH by default, so fall back to the broader CAP_DAC_OVERRIDE. The secure bit
         # makes access(2) honor the capability.
         capability = "dac_read_search" if _has_capability(CAP_DAC_READ_SEARCH) else "dac_override"

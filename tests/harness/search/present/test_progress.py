@@ -2,12 +2,10 @@
 
 import io
 import math
-import os
-import pty
-import termios
 from dataclasses import replace
 
 from tests.harness.search.simulated import BASE, SimulatedPool
+from tests.text.screens import terminal
 
 from seatrial.harness.search.present.progress import Progress, Status
 from seatrial.harness.search.record.totals import Totals
@@ -47,25 +45,9 @@ def test_a_trial_that_outlasts_its_budget_is_not_covered_by_the_time_left():
     assert status.headline().startswith("at most 60 s left after this trial")
 
 
-def test_a_terminal_gets_one_area_that_fits_and_is_erased_at_the_end(monkeypatch):
-    monkeypatch.setenv("TERM", "xterm")
-    screen, device = pty.openpty()
-    termios.tcsetwinsize(device, (24, 30))
-    with os.fdopen(screen, "rb", buffering=0) as reader, os.fdopen(device, "w") as stream:
+def test_a_terminal_gets_the_findings_below_the_headline(monkeypatch):
+    with terminal(monkeypatch, columns=30) as (stream, screen):
         progress = Progress(stream)
         progress.show(status_at(1))
+        assert screen() == ["2 trials, 1 finding", "random trials: 0 of 20 s", "finding  \\x1b[2Jlong long lon…"]
         progress.close()
-        print("the summary", file=stream, flush=True)
-        headline, _, finding, last = (reader.readline().decode().rstrip() for _ in range(4))
-    assert headline.endswith("2 trials, 1 finding") and len(finding) <= 30 and "\x1b" not in finding
-    assert last.endswith("\x1b[3A\r\x1b[Jthe summary")
-
-
-def test_a_note_on_a_terminal_breaks_between_words(monkeypatch):
-    monkeypatch.setenv("TERM", "xterm")
-    screen, device = pty.openpty()
-    termios.tcsetwinsize(device, (24, 20))
-    with os.fdopen(screen, "rb", buffering=0) as reader, os.fdopen(device, "w") as stream:
-        Progress(stream).note("found a stale read with --seed 1")
-        first, second = (reader.readline().decode().rstrip() for _ in range(2))
-    assert first.endswith("found a stale read") and second == "  with --seed 1"

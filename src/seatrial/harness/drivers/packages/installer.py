@@ -7,7 +7,6 @@ checked again before each use, and fetched again if it is damaged.
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 import shutil
 import subprocess
@@ -15,14 +14,15 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from functools import partial
+from contextlib import suppress
+from functools import cache, partial
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from seatrial.cache import cache_directory, locked
 from seatrial.harness.drivers.packages import package_managers as managers
 from seatrial.harness.drivers.packages.package_managers import CannotInstall as CannotInstall
 from seatrial.harness.drivers.packages.package_managers import announce as announce
@@ -72,8 +72,8 @@ async def interruptibly(prepare: Callable[[], None]) -> None:
         raise
 
 
-def cache_directory() -> Path:
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute() / "seatrial" / "zoo"
+def packages_directory() -> Path:
+    return cache_directory() / "zoo"
 
 
 def unavailable(packages: Packages) -> str | None:
@@ -192,7 +192,7 @@ def _place(manager: str, names: Sequence[str]) -> Path:
     for directory in (Path(name) for name in names if manager == "go" or os.sep in name):
         for file in sorted(filter(Path.is_file, _sources(manager, directory))):
             key.update(file.read_bytes())
-    return cache_directory() / f"{manager}-{key.hexdigest()[:16]}"
+    return packages_directory() / f"{manager}-{key.hexdigest()[:16]}"
 
 
 def _sources(manager: str, directory: Path) -> Iterator[Path]:
@@ -214,13 +214,21 @@ def _install(
     place = _place(manager, names)
     if _damage(place, check) is None:
         return place
+    say_once = cache(say)
+
+    def on_wait() -> None:
+        say_once(f"waiting for another process that is installing {' '.join(names)}")
+        managers.pause(0)
+
     try:
-        with _locked(place, lambda: say(f"waiting for another process that is installing {' '.join(names)}")):
+        with locked(_beside(place, "locks"), managers.INSTALL_S, on_wait):
             if (damage := _damage(place, check)) is not None:
                 repair = f" again, because the cached copy is damaged: {damage}" if place.exists() else ""
                 say(f"installing {' '.join(names)} ({manager}){repair}")
                 _sweep(place)
                 _fill(place, fetch, check)
+    except TimeoutError as error:
+        raise CannotInstall(str(error)) from error
     except OSError as error:
         raise CannotInstall(
             f"cannot write to the cache ({error}); set XDG_CACHE_HOME to a writable directory"
@@ -231,24 +239,6 @@ def _install(
 def _beside(place: Path, kind: str) -> Path:
     """Return the path of a cache directory's lock or downloads."""
     return place.parent.with_name(kind) / place.name
-
-
-@contextmanager
-def _locked(place: Path, report_wait: Callable[[], None]) -> Iterator[None]:
-    path, deadline = _beside(place, "locks"), None
-    path.parent.mkdir(parents=True, exist_ok=True)
-    with path.open("a") as lock:
-        while True:
-            with suppress(BlockingIOError):
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            if deadline is None:
-                deadline = time.monotonic() + managers.INSTALL_S
-                report_wait()
-            elif time.monotonic() > deadline:
-                raise CannotInstall(f"another process has held the lock {path} for {managers.INSTALL_S:g} s")
-            managers.pause(0.1)
-        yield
 
 
 def _sweep(place: Path) -> None:

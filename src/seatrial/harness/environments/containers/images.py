@@ -19,7 +19,7 @@ from typing import Final
 
 import msgspec
 
-from seatrial.harness.drivers.packages.installer import announce, cache_directory
+from seatrial.harness.drivers.packages.installer import announce, packages_directory
 from seatrial.harness.drivers.packages.package_managers import run_to_end
 from seatrial.harness.environments.containers.layers import BadImage, RootFileSystem
 from seatrial.harness.environments.containers.paths import resolve_in
@@ -89,7 +89,7 @@ def source_of(reference: str, beside: Path) -> str:
 
 
 def _directory(digest: str) -> Path:
-    return cache_directory() / "images" / f"{digest.replace(':', '-')}.{FORMAT}"
+    return packages_directory() / "images" / f"{digest.replace(':', '-')}.{FORMAT}"
 
 
 @cache

@@ -70,7 +70,7 @@ def compile_modules(modules: Sequence[str], variables: Mapping[str, str], warm_u
     run reads only this one, which holds exactly `modules`, what they import, and what the code `warm_up` imports.
     """
     # The client library of a named system may have been fetched into the cache.
-    fetched = [place for place in sys.path if Path(place).is_relative_to(installer.cache_directory())]
+    fetched = [place for place in sys.path if Path(place).is_relative_to(installer.packages_directory())]
     paths = [*PACKAGE.rglob("*.py"), *filter(Path.exists, map(Path, [*site.getsitepackages(), *fetched]))]
     installed = str(sum(path.stat().st_mtime_ns for path in paths))  # An edit or an installation changes it.
     stamp = Path(variables["PYTHONPYCACHEPREFIX"], "stamp")

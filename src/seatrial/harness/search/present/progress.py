@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import math
-import os
-import textwrap
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -19,16 +17,12 @@ from seatrial.harness.search.work.accounts import Accounts, duration
 from seatrial.harness.search.work.purposes import Cohort, Comparison, Control, Drawn, DrawnRounds, Item, Probe, Retry
 from seatrial.harness.search.work.tasks import Phase, Task
 from seatrial.harness.trial.runners.repeat import Job
-from seatrial.text.terminal import printable
+from seatrial.text.display import Display
+from seatrial.text.terminal import printable_block
 from seatrial.text.wording import plural
 
-REDRAW_EVERY_S: Final = 0.2
-SILENCE_S_MAX: Final = 30.0  # CI services end a job whose log stays silent.
 LISTED_MAX: Final = 4  # findings, and slow runs
 LOG_WIDTH: Final = 120
-ERASE_BELOW: Final = "\r\x1b[J"
-CURSOR_UP: Final = "\x1b[{rows}A"
-NO_WRAP, WRAP = "\x1b[?7l", "\x1b[?7h"  # A wide character must not add a line.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,22 +80,17 @@ class Status:
 
 
 class Progress:
-    """Writes to a stream. On a terminal, the cursor rests at the top of the status area."""
+    """Writes to a stream. Its clock is that of the search."""
 
     def __init__(self, stream: TextIO) -> None:
-        self._stream = stream
-        self._is_live = stream.isatty() and os.environ.get("TERM") != "dumb"
-        self._shown_s = 0.0
-        self._area: list[str] = []
+        self._spent_s = 0.0
+        self._display = Display(stream, lambda: self._spent_s)
         self._items: dict[str, list[str]] = {}
         self._activities: dict[tuple[str, int], str] = {}  # the last line of each slow run, by its place and seed
 
     def note(self, text: str) -> None:
-        """Print a line that stays. A terminal would break it inside a word."""
-        line = printable(text)
-        if self._is_live and (columns := os.get_terminal_size(self._stream.fileno()).columns):
-            line = textwrap.fill(line, columns, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)
-        self._write(line + "\n")
+        for line in printable_block(text).split("\n"):
+            self._display.note(line)
 
     def note_items(self, items: Sequence[ShownItem]) -> None:
         """Print each item of the checklist whose result is new. One that had no trial waits for the summary."""
@@ -109,7 +98,8 @@ class Progress:
             lines = item_lines(item)
             if item.cpu_s and item.state is not ItemState.PENDING and lines != self._items.get(item.name):
                 self._items[item.name] = lines
-                self._write("".join(f"{line}\n" for line in lines))
+                for line in lines:
+                    self.note(line)
 
     def note_stand_in(self, seed: int, control: Control, doubted: RunSummary) -> None:
         failure = doubted.problems[0].describe() if doubted.problems else doubted.reason
@@ -120,33 +110,18 @@ class Progress:
         self._activities[job.place, job.seed] = f"  seed {job.seed}: {' '.join(line.split())}"
 
     def show(self, status: Status) -> None:
-        if status.spent_s < self._shown_s + (REDRAW_EVERY_S if self._is_live else SILENCE_S_MAX):
+        self._spent_s = status.spent_s
+        if not self._display.is_due():
             return
-        self._shown_s = status.spent_s
         running = {(job.place, job.seed) for job in status.running.values()}
         self._activities = {key: line for key, line in self._activities.items() if key in running}
         slow = [*self._activities.values()][:LISTED_MAX]
-        if not self._is_live:
-            for line in ("; ".join([*status.phases(), status.headline()]), *slow[:1]):
-                self.note(line[:LOG_WIDTH])
-            return
-        findings = [f"finding  {title}" for title in status.findings[:LISTED_MAX]]
-        self._area = [status.headline(), *status.phases(), *slow, *findings]
-        self._write("")
+        if self._display.is_live:
+            findings = [f"finding  {title}" for title in status.findings[:LISTED_MAX]]
+            self._display.show(status.headline(), *status.phases(), *slow, *findings)
+        else:
+            lines = ["; ".join([*status.phases(), status.headline()]), *slow[:1]]
+            self._display.show(*(line[:LOG_WIDTH] for line in lines))
 
     def close(self) -> None:
-        self._area = []
-        self._write("")
-
-    def _write(self, text: str) -> None:
-        self._stream.write(ERASE_BELOW + text + self._drawn_area() if self._is_live else text)
-        self._stream.flush()
-
-    def _drawn_area(self) -> str:
-        columns, rows = os.get_terminal_size(self._stream.fileno())  # Both are 0 if the terminal has no known size.
-        lines = self._area[: rows - 1] if rows else self._area
-        if not lines:
-            return ""
-        width = columns or None
-        text = "".join(printable(line)[:width] + "\n" for line in lines)
-        return NO_WRAP + text + WRAP + CURSOR_UP.format(rows=len(lines))
+        self._display.close()
