@@ -51,7 +51,6 @@ class Openraft(Driver):
     service = Service("http", {"SERVER_URL": "http://{primary}"})
     serves = "leader"
     failover_time = 2
-    majority_serves = True
     leaders_share_terms = True  # openraft orders its leaders by their term and their node id.
     clients = {"kv": Registers}
     message_format = MessageFormat("http")

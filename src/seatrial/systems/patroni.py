@@ -42,7 +42,7 @@ class Patroni(Postgres):
     program = "patroni"
     ports = {"peer": 5432, "rest": 8008}
     links = "per_destination"  # The nodes publish their addresses in etcd.
-    majority_serves = None  # It fails over, unlike plain PostgreSQL.
+    majority_serves = True  # It fails over, unlike plain PostgreSQL.
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         asked = str((options or {}).get("ttl", ""))

@@ -14,7 +14,6 @@ from psycopg.conninfo import conninfo_to_dict
 
 from seatrial.api import Client, Driver, Failed, Node, Service, Status
 from seatrial.systems.documented import CRASHES, POWER, lost_in
-from seatrial.systems.documented import LOSSES as LOSSES  # Copies of earlier drivers import it from here.
 from seatrial.systems.versions import is_before, too_old
 
 PRIMARY = 1
@@ -229,7 +228,7 @@ class Postgres(Driver):
     start_timeout = 90
     # PostgreSQL does not fail over. This value makes faults last longer than a restart.
     failover_time: float | None = 2
-    majority_serves: bool | None = False  # Node 1 is always the primary.
+    majority_serves = False  # Node 1 is always the primary.
     unprivileged = True
     rolls_back = True  # After the crash of a backend, a standby replays its log again.
     maintenance = ("checkpoint",)
