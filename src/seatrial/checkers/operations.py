@@ -8,13 +8,21 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Final
 
-from seatrial.assumptions import Assumption, Check, Edition, given_by
+from seatrial.assumptions import Assumption, Check, given_by
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.answers import account
-from seatrial.checkers.answers.anomalies import anomalies_of, warnings_of
+from seatrial.checkers.answers.anomalies import anomalies_of
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.criteria import CRITERIA, Criteria, Policy
-from seatrial.checkers.answers.log import Change, Declaration, Repetition, RunSettings, StoredEntry
+from seatrial.checkers.answers.log import (
+    Change,
+    Controlled,
+    Declaration,
+    Entry,
+    Repetition,
+    RunSettings,
+    StoredEntry,
+    TwinsEnded,
+)
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     DIFFERENT_ANSWERS,
@@ -36,20 +44,17 @@ from seatrial.history import OpType
 ENDLESS_S: Final = 600.0  # A request without a response for this long never ends. Only virtual time affords the wait.
 QUEUED_CHANGES: Final = "queued-changes"  # the name of a checker, and so the subject of its doubt
 FAILURES_MIN: Final = 3  # Fewer rejections in a row are usual for a change that needs another one first.
-ENDING: Final = Check(
-    "that every request ends", given_by("a declared operation ends"), [REQUEST_HANGS], edition=Edition.BASE
-)
+POLICY: Final = "declared-with-headers"  # the name under which a run stores the rules that it has followed
+ENDING: Final = Check("that every request ends", given_by("a declared operation ends"), [REQUEST_HANGS])
 AGREEMENT: Final = Check(
     "the answers of replicas",
     given_by("a declared read returns replicated state"),
     [DIFFERENT_ANSWERS, UNREADABLE],
-    edition=Edition.BASE,
 )
 REPLICATION: Final = Check(
     "that each change reaches every replica",
     given_by("the fields that a change sets are replicated"),
     [UNREPLICATED_CHANGE, UNSTABLE_ANSWER, LIST_REARRANGED],
-    edition=Edition.V0_7,
     switch="add these fields to `ignore` in the declaration of the read",
 )
 
@@ -60,22 +65,21 @@ class OperationsRecord:
 
     Attributes:
         origin_ns: The time in the history at which the log begins.
-        expects_replication: Whether the run waited for differences that had also arisen before any fault.
         has_cohort: Whether the trial has `objects` or `sequences`.
         is_alone: Whether it also has no other workload.
+        policy: `POLICY`, unless the run followed other rules.
         script: The name of the trial's sequence, if it has only one. It is the place in the signature of each problem.
         survives: The crashes that the system claims to survive on all nodes.
         advice: The words that tell the user how to give a request more time.
-        anomalies, compared, recalled, repeated, ignored: The conclusions that release 0.6.0 stored instead of a log.
+        anomalies, compared, recalled, repeated, ignored: The conclusions that some stored runs have instead of a log.
     """
 
     declared: Sequence[Declaration] = ()
     log: Sequence[StoredEntry] = ()
     origin_ns: int = 0
-    expects_replication: bool = False
     has_cohort: bool = False
     is_alone: bool = False
-    policy: Policy = Policy.LEARNED
+    policy: str = ""
     script: str = ""
     replayed: Sequence[ReplayedStep] = ()
     repetitions: Sequence[Repetition] = ()
@@ -89,12 +93,24 @@ class OperationsRecord:
     ignored: Sequence[str] = ()
 
     @property
-    def criteria(self) -> Criteria:
-        return CRITERIA[self.policy]
-
-    @property
     def has_queued_changes(self) -> bool:
         return any(isinstance(entry, Change) and entry.is_queued for entry in self.log)
+
+
+def _upgraded(record: OperationsRecord) -> tuple[RunSettings, list[Entry]]:
+    """Return the settings and the log of a record from any release, in today's form.
+
+    The policies `learned`, `named` and `declared` compared less, and release 0.7 stored none. Such a run did not repeat
+    its readings or make twins for every difference that counts today, so the judge must not take those for harmless.
+    """
+    settings = RunSettings(
+        declared={one.name: one for one in record.declared},
+        has_cohort=record.has_cohort,
+        is_alone=record.is_alone,
+        may_lack_evidence=record.policy != POLICY,
+    )
+    log = [TwinsEnded(is_complete=True, keys=one.keys) if isinstance(one, Controlled) else one for one in record.log]
+    return settings, log
 
 
 @dataclass(frozen=True)
@@ -106,15 +122,7 @@ class Operations:
 
     @cached_property
     def comparison(self) -> Comparison:
-        record = self.record
-        settings = RunSettings(
-            declared={one.name: one for one in record.declared},
-            criteria=record.criteria,
-            expects_replication=record.expects_replication,
-            has_cohort=record.has_cohort,
-            is_alone=record.is_alone,
-        )
-        return Comparison(settings, record.log)
+        return Comparison(*_upgraded(self.record))
 
     def checks(self, evidence: Evidence) -> list[Check]:
         may_ignore = account.may_all_be_ignored(self.comparison, REPLICATION.anomalies)
@@ -125,17 +133,15 @@ class Operations:
         return checks
 
     def _ending(self) -> Check:
-        """Return the check of hangs. It needs the edition if the run could not tell them from slow requests."""
-        waits_s = [one.waited_s for one in self.record.repetitions if one.has_ended is False]
-        if not waits_s:
+        """Return the check of hangs. If a request has not ended, it assumes that the system is not merely slow."""
+        if not any(one.has_ended is False for one in self.record.repetitions):
             return ENDING
         assumption = Assumption(
             statement="an operation of a healthy cluster ends within the convergence timeout",
             otherwise="allows_slow_operations is set",
             declared=not self.record.allows_slow_operations,
         )
-        edition = Edition.BASE if max(waits_s) >= ENDLESS_S else Edition.V0_7
-        return replace(ENDING, assumes=assumption, edition=edition, switch="set allows_slow_operations = true")
+        return replace(ENDING, assumes=assumption, switch="set allows_slow_operations = true")
 
     def survival(self, evidence: Evidence) -> Check:
         loses_unsynced_data = any(event.has(Trait.LOSES_UNSYNCED_DATA) for event in evidence.faults)
@@ -146,7 +152,7 @@ class Operations:
             advice="see survives_on_all_nodes",
             declared=crash in self.record.survives,
         )
-        return Check("that answers survive a restart", durability, [ANSWER_CHANGED], edition=Edition.BASE)
+        return Check("that answers survive a restart", durability, [ANSWER_CHANGED])
 
     def check(self, evidence: Evidence) -> Verdict:
         record = self.record
@@ -169,14 +175,9 @@ class Operations:
             return replace(verdict, not_checked="the run ended before any answer was compared across a fault")
         return verdict
 
-    def warnings(self, evidence: Evidence) -> Iterator[Anomaly]:
-        may_lose_data = self.survival(evidence).objection()
-        found = warnings_of(self.comparison, self.record.origin_ns)
-        return (one for one in found if not (may_lose_data and one.name == ANSWER_CHANGED))
-
     def seen_damage(self, evidence: Evidence) -> list[Mismatch]:
         """Return the differences that would fail the run, beginning with the confirmed ones. It may be incomplete."""
-        allowed = self._allowed(evidence) | set(() if self.record.expects_replication else REPLICATION.anomalies)
+        allowed = self._allowed(evidence)
         return [one for one in account.seen_mismatches(self.comparison) if one.signature.anomaly not in allowed]
 
     def _allowed(self, evidence: Evidence) -> set[str]:

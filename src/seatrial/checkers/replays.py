@@ -9,7 +9,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.text.wording import plural
@@ -43,7 +42,7 @@ def commonest_error(counts: Mapping[str, int]) -> str:
     return max(totals, key=totals.__getitem__, default="")
 
 
-def account_of_steps(steps: Iterable[ReplayedStep], edition: Edition) -> Iterator[Count | Omission]:
+def account_of_steps(steps: Iterable[ReplayedStep], _: object = None) -> Iterator[Count | Omission]:
     """Yield the counts by which a search decides whether some trial has tested each step."""
     for step in steps:
         subject = f"{step.operation} in line {step.line} of the recording"
@@ -53,5 +52,4 @@ def account_of_steps(steps: Iterable[ReplayedStep], edition: Edition) -> Iterato
         attempts = f"{plural(step.refused, 'replay')} (commonest error: {step.error})"
         text = f"not tested: {subject}, which was accepted when it was recorded, but refused in all of {attempts}"
         yield Omission(text, OmissionKind.STEP, subject)
-        if edition.includes(Edition.V0_9):
-            yield Count(CountKind.STEPS_REFUSED, subject, step.refused_in_order)
+        yield Count(CountKind.STEPS_REFUSED, subject, step.refused_in_order)

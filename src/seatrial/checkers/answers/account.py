@@ -8,7 +8,6 @@ from typing import Final
 
 from seatrial.checkers.answers.anomalies import describe_habits, summary_of
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.criteria import HabitCost
 from seatrial.checkers.answers.proposals import for_mismatch
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, Mismatch
 from seatrial.checkers.counts import Count, CountKind
@@ -33,7 +32,7 @@ def has_ended_before_check(comparison: Comparison, faults: Sequence[FaultEvent],
     The log of such a run ends before the fault, so only `faults` show it.
     """
     injected_ns = [event.time_ns - origin_ns for event in faults if event.type == "inject"]
-    has_reads = bool(comparison.habits and comparison.position)  # Release 0.6.0 stored no log.
+    has_reads = bool(comparison.habits and comparison.position)  # A stored run may have only conclusions.
     return has_reads and bool(injected_ns) and comparison.last_check_ns < min(injected_ns)
 
 
@@ -58,9 +57,8 @@ def seen_mismatches(comparison: Comparison) -> list[Mismatch]:
 def lasting_reads(comparison: Comparison) -> list[str]:
     """Return the reads whose answers must survive a fault in this run."""
     settings = comparison.settings
-    includes_keyless = settings.is_alone and settings.criteria.compares.keyless_reads
     reads = (one for one in settings.declared.values() if one.reads and "*" not in one.volatile)
-    return [one.name for one in reads if one.has_key or includes_keyless]
+    return [one.name for one in reads if one.has_key or settings.is_alone]
 
 
 def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[str]) -> Iterator[str]:
@@ -70,16 +68,17 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
     at a read until the object expired.
     """
     harmless = {*allowed, *mild}
-    must_decide = comparison.settings.criteria.habit_cost is HabitCost.UNKNOWN
-    if must_decide and (habits := [text for _, text in describe_habits(comparison)]):
+    if habits := list(describe_habits(comparison)):
         yield f"some answers differ without a fault, so they were not compared: {'; '.join(habits)}"
-    if comparison.survey.latest or comparison.decisions.suspects():  # A check that was cut short says so itself.
+    if comparison.settings.may_lack_evidence:
+        yield from _for_lack_of_evidence(comparison, allowed)
+    elif comparison.survey.latest or comparison.decisions.suspects():  # A check that was cut short says so itself.
         return
-    yield from (_not_decided(one) for one in comparison.undecided() if one.signature.anomaly not in harmless)
-    counts_errors = comparison.settings.criteria.compares.failing_nodes
+    else:
+        yield from (_not_decided(one) for one in comparison.undecided() if one.signature.anomaly not in harmless)
     for signature, mismatch in comparison.ended_by_expiry.items():
         is_decided = signature in comparison.decisions.found or comparison.expiries.excuses_errors(mismatch)
-        exempt = allowed if counts_errors and mismatch.errors else harmless
+        exempt = allowed if mismatch.errors else harmless
         if signature.anomaly not in exempt and not is_decided:
             yield _ended_by_expiry(mismatch)
     if ANSWER_CHANGED not in allowed:
@@ -93,8 +92,18 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
                 "that was answered with 202 took effect late, and no object could then be compared with a twin; "
                 "declare settles_within in the reads"
             )
-    if must_decide and ANSWER_CHANGED not in allowed:
         yield from (one.text for one in _undecided_expiries(comparison))
+
+
+def _for_lack_of_evidence(comparison: Comparison, allowed: Collection[str]) -> Iterator[str]:
+    """Yield each kind of difference for which a stored run has not made the readings or the twins that decide it."""
+    summaries = {one.signature: summary_of(one) for one in comparison.undecided()}
+    summaries |= {
+        one: f"{key} differs from its twin ({one.error})" for one, key in comparison.twins.undecided().items()
+    }
+    for signature, summary in summaries.items():
+        if signature.anomaly not in allowed:
+            yield f"not decided: {summary}, but the stored run lacks the evidence to confirm that; run its trial again"
 
 
 def _not_decided(mismatch: Mismatch) -> str:
@@ -139,8 +148,7 @@ def undecided(comparison: Comparison) -> Iterator[Omission]:
     for read, key in without_twin.items():
         text = f"not decided: {read} {key} lost its object in a fault, after an interrupted or deferred change"
         yield Omission(text, OmissionKind.CHECK, f"vanished objects of {read}")
-    if comparison.settings.criteria.compares.expiring_objects:
-        yield from _undecided_expiries(comparison)
+    yield from _undecided_expiries(comparison)
     for signature, mismatch in comparison.relapses().items():
         text = f"not decided: {summary_of(mismatch)}, which came and went while the cluster was quiet"
         yield Omission(text, OmissionKind.CHECK, f"intermittent {signature.anomaly} of {signature.error}")
@@ -175,13 +183,10 @@ def across_faults(comparison: Comparison, faults: Sequence[FaultEvent], origin_n
         by_kind[event.fault].append(event.time_ns - origin_ns)
     if stops_ns := sorted(event.time_ns - origin_ns for event in injections if event.has(Trait.STOPS_PROCESS)):
         yield from _across_restarts(comparison, stops_ns)
-    if comparison.position:  # Release 0.6.0 stored no log.
+    if comparison.position:  # A stored run may have only conclusions.
         yield from _objects_across(comparison, by_kind)
     injected_ns = sorted(event.time_ns - origin_ns for event in injections)
-    if comparison.settings.criteria.habit_cost is HabitCost.UNKNOWN:
-        yield from _reads_across(comparison, injected_ns)
-    elif comparison.pairs.queued.has_any:
-        yield from _queued_objects_across(comparison, injected_ns)
+    yield from _reads_across(comparison, injected_ns)
     failed = {finding.mismatch.question.key for finding in comparison.decisions.findings()}
     if count := len(comparison.pairs.queued.uncompared - failed):
         text = f"not compared: all or part of {plural(count, 'object')} across a fault, {_BECAUSE_OF_QUEUE}"
@@ -220,15 +225,6 @@ def _reads_across(comparison: Comparison, moments_ns: Sequence[int]) -> Iterator
         objects, _ = comparison.tally.across(read, moments_ns, comparison.pairs.may_expire)
         yield Count(CountKind.READS_COMPARED, read, objects)
         if moments_ns and not objects:
-            yield Omission(f"not compared: any answer to {read} across a fault", OmissionKind.READ, read)
-
-
-def _queued_objects_across(comparison: Comparison, moments_ns: Sequence[int]) -> Iterator[Count | Omission]:
-    """Count the changed objects that were compared, for each read. Queued changes must not leave a search with none."""
-    objects = _changed_objects_across(comparison, moments_ns)
-    for read in (one for one in lasting_reads(comparison) if comparison.settings.declared[one].has_key):
-        yield Count(CountKind.READS_COMPARED, read, objects)
-        if comparison.pairs.queued.uncompared and not objects:
             yield Omission(f"not compared: any answer to {read} across a fault", OmissionKind.READ, read)
 
 

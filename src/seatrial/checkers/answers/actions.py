@@ -110,8 +110,4 @@ class Pause(NamedTuple):
     seconds: float
 
 
-class OtherWork:
-    """A moment at which the twins only need to grow older, so that the run can do something else."""
-
-
-Action: TypeAlias = Experiment | TimedExperiment | Send | Retry | Read | Watch | Pause | OtherWork | TwinsEnded
+Action: TypeAlias = Experiment | TimedExperiment | Send | Retry | Read | Watch | Pause | TwinsEnded

@@ -9,10 +9,8 @@ from typing import Final
 
 import msgspec
 
-from seatrial.assumptions import ADD_EDITION
 from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.criteria import HabitCost
 from seatrial.checkers.answers.fields import Answer, describe_differences
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.log import PREFIX, UNUSED_KEY
@@ -29,7 +27,7 @@ from seatrial.checkers.answers.rules import (
 from seatrial.checkers.answers.sequences import FailedObject, without_repeats
 from seatrial.checkers.answers.tally import speakers
 from seatrial.checkers.base import Anomaly
-from seatrial.checkers.problems import FAILED_KEYS, FAILED_OBJECTS, UNDECLARED_HABIT
+from seatrial.checkers.problems import FAILED_KEYS, FAILED_OBJECTS
 from seatrial.history import Json
 
 LISTED_MAX: Final = 3  # for each signature and episode
@@ -74,22 +72,16 @@ def _note_on_queue(mismatch: Mismatch) -> str:
 
 def _advice(mismatch: Mismatch, comparison: Comparison) -> str:
     """Return the clause with the lines that would excuse a finding, or "". Other anomalies have their own advice."""
-    if mismatch.signature.anomaly not in (ANSWER_CHANGED, DIFFERENT_ANSWERS) or not _can_edit_declarations(comparison):
+    if mismatch.signature.anomaly not in (ANSWER_CHANGED, DIFFERENT_ANSWERS):
         return ""
     lines = proposals.lines_of(proposals.for_mismatch(mismatch, comparison), comparison.settings.declared)
     return f"; if this is intended, add {' and '.join(map(str, lines))}" if lines else ""
 
 
-def _can_edit_declarations(comparison: Comparison) -> bool:
-    """Return false for a named system, whose operations are declared in Seatrial's own source."""
-    return comparison.settings.criteria.habit_cost is not HabitCost.WARNING_WITHOUT_ADVICE
-
-
-def describe_habits(comparison: Comparison) -> Iterator[tuple[proposals.Line, str]]:
-    """Yield each line that the run's undeclared habits call for, and a sentence with its evidence."""
-    advice = "if this is intended, add" if _can_edit_declarations(comparison) else "the named system does not declare"
+def describe_habits(comparison: Comparison) -> Iterator[str]:
+    """Yield a sentence for each line that the run's undeclared habits call for, with its evidence."""
     for line in proposals.lines_of(proposals.for_habits(comparison), comparison.settings.declared):
-        yield line, f"in {line.operation}, {line.evidence[0]}; {advice} {line}"
+        yield f"in {line.operation}, {line.evidence[0]}; if this is intended, add {line}"
 
 
 def describe_damage(comparison: Comparison) -> Iterator[str]:
@@ -98,16 +90,6 @@ def describe_damage(comparison: Comparison) -> Iterator[str]:
         mismatch = next(iter(findings.values())).mismatch
         if not proposals.for_mismatch(mismatch, comparison):
             yield summary_of(mismatch)
-
-
-def warnings_of(comparison: Comparison, origin_ns: int) -> Iterator[Anomaly]:
-    """Yield the habits, unless they make the run UNKNOWN, and the findings that need a later edition."""
-    if comparison.settings.criteria.habit_cost is not HabitCost.UNKNOWN:
-        for line, text in describe_habits(comparison):
-            yield Anomaly(name=UNDECLARED_HABIT, message=text, detail={"error": f"{line.operation}: {line.word}"})
-    for finding, _ in comparison.decisions.tolerated.values():
-        anomaly = _anomaly(finding, origin_ns)
-        yield replace(anomaly, message=f"{anomaly.message}; to fail on this, {ADD_EDITION}")
 
 
 def _order_of_key(finding: Finding) -> tuple[int, str]:
@@ -178,8 +160,6 @@ def _anomaly(finding: Finding, origin_ns: int) -> Anomaly:
     # Any fault since the earlier answer may have caused such a mismatch.
     if name in (ANSWER_CHANGED, UNREADABLE) or not mismatch.may_be_lag:
         detail |= {"first_ns": max(0, origin_ns + expected.time_ns), "last_ns": time_ns}
-    if mismatch.former_error not in ("", mismatch.signature.error):
-        detail["former_signature"] = {"error": mismatch.former_error}
     return Anomaly(
         name=name,
         message=f"{summary_of(mismatch)}: {_circumstances(finding)}{_changes_of(finding)}",

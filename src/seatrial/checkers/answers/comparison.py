@@ -15,9 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers import learning, log, rules
-from seatrial.checkers.answers.criteria import ANY_HEADER
 from seatrial.checkers.answers.decisions import Decisions
 from seatrial.checkers.answers.effects import is_loss
 from seatrial.checkers.answers.excuses import Excuses
@@ -46,15 +44,14 @@ class Comparison:
         ended_by_expiry: A mismatch for each signature that an expiry may have ended before its time was over.
     """
 
-    def __init__(self, settings: RunSettings, entries: Iterable[log.StoredEntry] = ()) -> None:
-        declared, criteria = settings.declared, settings.criteria
+    def __init__(self, settings: RunSettings, entries: Iterable[log.Entry] = ()) -> None:
+        declared = settings.declared
         self.settings = settings
-        self.excuses = Excuses(criteria)
+        self.excuses = Excuses()
         is_excused = self.excuses.apply
-        self._compares = criteria.compares
-        self._written = Written(declared.values() if criteria.compares.written_values else ())
+        self._written = Written(declared.values())
         reads = (one for one in declared.values() if one.reads)
-        self.habits = {one.name: Habits(one, criteria, self._written, is_excused) for one in reads}
+        self.habits = {one.name: Habits(one, self._written, is_excused) for one in reads}
         self.objects = Objects()
         self.pairs = Pairs(settings, self.habits, self.objects, is_excused)
         self.decisions = Decisions(settings, self.pairs)
@@ -62,7 +59,7 @@ class Comparison:
         self.learner = Learner(declared, self.objects, self._written)
         self.unfaulted = Unfaulted(self.pairs, self.learner)
         self.twins = Twins(self.pairs, is_excused)
-        self.expiries = Expiries(settings, self.pairs, is_excused, self._finding)
+        self.expiries = Expiries(self.pairs, is_excused, self._finding)
         self.recurrences = Recurrences(self.pairs, self.decisions.found, self.tally, is_excused)
         self.survey = OpenSurvey(log.Survey(SurveyKind.BASELINE, 0), 0, self.pairs, is_excused)
         self.vanished: dict[Question, int] = {}
@@ -71,7 +68,7 @@ class Comparison:
         self.position = 0
         self.last_check_ns = -1  # when the last finished check began
         for entry in entries:
-            self.add(log.converted(entry))
+            self.add(entry)
 
     def add(self, entry: log.Entry) -> None:
         """Pass the next entry of the log to the parts that need it."""
@@ -148,12 +145,8 @@ class Comparison:
                     self.decisions.add(self._finding(mismatch))
 
     def _end_expiry_experiment(self) -> None:
-        """Add the losses that no twin excuses, as findings or as warnings, and count the objects that were compared."""
+        """Add the losses that no twin excuses as findings, and count the objects that were compared."""
         findings, compared = self.expiries.conclude()
-        if not self._compares.expiring_objects:
-            for finding in findings:
-                self.decisions.tolerate(finding, Edition.V0_8)
-            return
         for finding in findings:
             self.decisions.add(finding)
         for before, after in compared:
@@ -202,8 +195,7 @@ class Comparison:
             self.recurrences.add_replies(replies)
             self.pairs.late_effects.add_replies(replies)
             conclude(replies, self.habits[replies.question.read])
-            if self.settings.logs_responses:
-                self.twins.timeline(replies.question.key).add_replies(replies, self.objects.episodes)
+            self.twins.timeline(replies.question.key).add_replies(replies, self.objects.episodes)
         survey.latest = {}
 
     def _paths_in_dispute(self, habits: Habits) -> set[str]:
@@ -220,7 +212,7 @@ class Comparison:
         exists = bool(replies.answers) and self.habits[question.read].exists(replies.answers[0])
         if not exists or self.objects.has_met_fault_since_change(question.key):
             return
-        earlier = self.pairs.earlier(question) if self._compares.written_values else None
+        earlier = self.pairs.earlier(question)
         self._written.add_answer(question, replies.answers[0])
         if earlier and not self.objects.has_fault_followed(earlier.position):
             self.unfaulted.note_garbling(replies, earlier)
@@ -246,7 +238,7 @@ class Comparison:
     def _learn_from_unfaulted(self, replies: Replies, habits: Habits) -> None:
         """Learn what time alone does to a watched object, and withdraw the findings which that explains."""
         key = replies.question.key
-        if self._compares.expiry_at_same_age and self.objects.is_expiring(key) and habits.declared.has_key:
+        if self.objects.is_expiring(key) and habits.declared.has_key:
             self.unfaulted.learn_from_expiring(replies, habits)
         if not self.expiries.is_twin(key):
             for drift in self.unfaulted.learn_from_ageing(replies, self.survey.latest, self.decisions.suspects):
@@ -265,8 +257,6 @@ class Comparison:
             self.twins.exclude(mismatch)
         candidates = [self._finding(one, survey.lasted_ns(question, one.signature)) for one in mismatches]
         is_open = self.decisions.add_check(survey, replies, candidates)
-        for mismatch in () if self._compares.failing_nodes else survey.of_failing_nodes(replies):
-            self.decisions.tolerate(self._finding(mismatch), Edition.V0_9)
         may_expire = pairs.may_expire(question)
         earlier, floors = (None, []) if may_expire else (pairs.earlier(question), pairs.floors(question))
         if self.settings.has_cohort and not may_expire and self._has_vanished_in_doubt(replies, habits):
@@ -274,13 +264,13 @@ class Comparison:
         pairs.note_excuses(replies, earlier)
         self._note_what_fault_may_hide(replies, habits)
         self.tally.add(replies, habits, self._compared_with(replies, earlier), floors)
-        if earlier and not habits.declared.has_key and self._compares.keyless_reads:
+        if earlier and not habits.declared.has_key:
             is_open |= pairs.listings.note_moved(replies, earlier, survey.latest)
         if earlier is None or not is_open:
             pairs.keep(replies)
 
     def _note_what_fault_may_hide(self, replies: Replies, habits: Habits) -> None:
-        """Count an object that a pending change may have altered in a fault, and warn of headers that are excused."""
+        """Count an object that a pending change may have altered in a fault."""
         question, pairs = replies.question, self.pairs
         last = pairs.since_last_change(question)
         if not (last and habits.declared.has_key and self.objects.has_fault_followed(last.position)):
@@ -288,26 +278,17 @@ class Comparison:
         may_be_queued = pairs.had_pending(last) and not habits.exists(last.answers[0])
         if self.objects.changes(question.key) and (may_be_queued or self._changed_while_pending(replies, last)):
             pairs.queued.uncompared.add(question.key)
-        warns_of_headers = ANY_HEADER not in self.settings.criteria.withheld_excuses and not pairs.had_pending(last)
-        if warns_of_headers and pairs.earlier(question):
-            for mismatch in rules.changed_headers(replies, last, habits, self.objects.volatile(question.key)):
-                self.decisions.tolerate(self._finding(mismatch), Edition.V0_9)
 
     def _compared_with(self, replies: Replies, earlier: Replies | None) -> Replies | None:
         """Look at a read without a key, or at an object that may expire. Return the replies that count as compared."""
         question, survey, listings = replies.question, self.survey.latest, self.pairs.listings
         if earlier and not self.habits[question.read].declared.has_key:
             listings.note_check(earlier)
-            if self._compares.keyless_reads:
-                unlisted = (key for one in listings.mismatches(replies, earlier, survey) for key in one.pending)
-                self.pairs.queued.uncompared.update(unlisted)
-                return earlier if listings.has_compared(earlier, survey) else None
-            for mismatch in self.pairs.over_time(replies, earlier, survey):
-                self.decisions.tolerate(self._finding(mismatch), Edition.V0_8)
-            return None
-        if self.objects.is_expiring(question.key) and (self.settings.has_cohort or self._compares.expiry_at_same_age):
-            unchanged_since = self.expiries.check(replies)
-            return unchanged_since if self._compares.expiring_objects else None
+            unlisted = (key for one in listings.mismatches(replies, earlier, survey) for key in one.pending)
+            self.pairs.queued.uncompared.update(unlisted)
+            return earlier if listings.has_compared(earlier, survey) else None
+        if self.objects.is_expiring(question.key):
+            return self.expiries.check(replies)
         changed = self._changed_while_pending(replies, earlier) if earlier else []
         return None if any(is_loss(one, self.habits[question.read]) for one in changed) else earlier
 

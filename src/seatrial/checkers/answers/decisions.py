@@ -15,7 +15,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers.log import UNUSED_KEY, Question, RunSettings
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import (
@@ -44,7 +43,6 @@ class Decisions:
 
     Attributes:
         found: The findings by signature, at most one for each question.
-        tolerated: The findings that only a later edition rejects, each with that edition.
         unconfirmed: The mismatches that may be lag.
         decided: The signatures for which further mismatches are not worth any time.
     """
@@ -53,7 +51,6 @@ class Decisions:
         self._settings = settings
         self._pairs = pairs
         self.found: dict[Signature, dict[Question, Finding]] = {}
-        self.tolerated: dict[Signature, tuple[Finding, Edition]] = {}
         self.unconfirmed: dict[Question, list[Mismatch]] = {}
         self.decided: set[Signature] = set()
         self._suspects: dict[Question, dict[Signature, _Suspect]] = {}
@@ -79,18 +76,17 @@ class Decisions:
 
     def needs_time(self, survey: OpenSurvey, question: Question, signature: Signature) -> bool:
         """Return whether a survey must go on watching a mismatch before that can count."""
-        settings = self._settings
         # Most fields that keep changing are clocks, which twins show sooner. Any other mismatch gets its time first.
         waits_as_suspect = signature.anomaly == UNSTABLE_ANSWER
         is_suspect = signature in self._suspects.get(question, ())
         if self._is_decided(question, signature) or is_suspect != waits_as_suspect:
             return False
-        if signature.anomaly == UNREPLICATED_CHANGE and not (settings.expects_replication and survey.is_check):
+        if signature.anomaly == UNREPLICATED_CHANGE and not survey.is_check:
+            return False
+        # The fallen counter of a single node is asked about again after the experiment, like any changed answer.
+        if self._settings.has_cohort and len(survey.served_ns) == 1 and signature.anomaly == ANSWER_CHANGED:
             return False
         share = BRIEF_PATIENCE_SHARE if signature in self.found else 1
-        # The fallen counter of a single node is asked about again after the experiment, like any changed answer.
-        if settings.has_cohort and len(survey.served_ns) == 1 and signature.anomaly == ANSWER_CHANGED:
-            share = settings.criteria.waits.single_node_share
         return survey.lasted_ns(question, signature) < share * survey.entry.patience_ns
 
     def add(self, finding: Finding) -> None:
@@ -98,26 +94,23 @@ class Decisions:
         self.found.setdefault(mismatch.signature, {}).setdefault(mismatch.question, finding)
         self.decided.add(mismatch.signature)
 
-    def tolerate(self, finding: Finding, fails_from: Edition) -> None:
-        self.tolerated.setdefault(finding.mismatch.signature, (finding, fails_from))
-
     def add_check(self, survey: OpenSurvey, replies: Replies, candidates: Iterable[Finding]) -> bool:
         """Give each mismatch in a check's last replies to one question its state. Return whether any stays open."""
         question = replies.question
         explain = self._pairs.late_effects.explain  # What it has explained must not take the place of a later loss.
-        former = self._suspects.get(question, {})
-        former = {signature: one for signature, one in former.items() if not explain(one.finding.mismatch)}
-        open_before = [*self.unconfirmed.pop(question, ()), *(one.finding.mismatch for one in former.values())]
+        known = self._suspects.get(question, {})
+        known = {signature: one for signature, one in known.items() if not explain(one.finding.mismatch)}
+        open_before = [*self.unconfirmed.pop(question, ()), *(one.finding.mismatch for one in known.values())]
         unconfirmed = {one.signature: one for one in open_before if not self._can_refute(replies, one)}
         # A suspect that has been seen twice needs only its experiment, even if the object has been changed since.
-        suspects = {signature: one for signature, one in former.items() if one.is_repeated and signature in unconfirmed}
+        suspects = {signature: one for signature, one in known.items() if one.is_repeated and signature in unconfirmed}
         for finding in candidates:
             mismatch, signature = finding.mismatch, finding.mismatch.signature
             unconfirmed.pop(signature, None)
             if mismatch.may_be_lag and self.needs_time(survey, question, signature):
                 unconfirmed[signature] = mismatch
-            elif signature in former:
-                suspects[signature] = _Suspect(former[signature].finding, is_repeated=True)
+            elif signature in known:
+                suspects[signature] = _Suspect(known[signature].finding, is_repeated=True)
             elif mismatch.may_be_expiry:
                 suspects[signature] = _Suspect(finding, is_repeated=False)
             else:

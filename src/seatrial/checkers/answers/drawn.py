@@ -25,13 +25,6 @@ def describe(value: Json) -> str:
     return ", ".join(f"{name}={_shown(argument)}" for name, argument in value.items())
 
 
-def has_reference(value: Json) -> bool:
-    """Return whether any of these arguments may be taken from a response or an answer."""
-    if isinstance(value, dict):
-        return "at" in value or any(map(has_reference, value.values()))
-    return isinstance(value, list) and any(map(has_reference, value))
-
-
 def _shown(argument: Json) -> str:
     match argument:
         case {"text": length}:

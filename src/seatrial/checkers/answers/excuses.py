@@ -19,15 +19,6 @@ from itertools import islice
 from typing import Any, Final, Generic, TypeVar
 
 from seatrial.checkers.answers import twin_rules
-from seatrial.checkers.answers.criteria import (
-    ANY_HEADER,
-    ANY_ORDER,
-    ARRIVED_LATE,
-    LATE_FIELD,
-    NOT_RECURRING,
-    READ_TOO_SOON,
-    Criteria,
-)
 from seatrial.checkers.answers.expiries import ErrorsBeforeExpiry, FieldAtSameAge, ObjectAtSameAge
 from seatrial.checkers.answers.fields import ORDER, Difference, describe_differences, field_of
 from seatrial.checkers.answers.habits import (
@@ -114,8 +105,7 @@ def _has_expired(aged: ObjectAtSameAge) -> bool:
     have_ended_sooner = not aged.twins
     if have_ended_sooner or not all(twin.is_readable for twin in aged.twins):
         return True
-    needs_same_errors = aged.habits.criteria.compares.failing_twins and aged.mismatch.signature.anomaly == UNREADABLE
-    if needs_same_errors:
+    if aged.mismatch.signature.anomaly == UNREADABLE:
         return general_errors([aged.mismatch]) <= general_errors(one for twin in aged.twins for one in twin.replies)
     existed = aged.habits.exists(aged.mismatch.expected)
     return any(aged.habits.exists(twin.last.answers[0]) != existed for twin in aged.twins)
@@ -148,8 +138,6 @@ EXCUSES: Final[list[Excuse[Any]]] = [
     Excuse("unpredictable", FieldOfTwin, lambda field: is_among(field.path, field.unpredictable)),
     # The answers themselves
     Excuse("rounding", CloseFloats, lambda floats: not floats.may_be_written),
-    Excuse(ANY_ORDER, Field, lambda field: field.path.endswith(ORDER)),
-    Excuse(ANY_HEADER, Field, lambda field: bool(header_at(field.path))),
     Excuse("other-content", Header, lambda header: not describe_same_content(header.path, header.one, header.other)),
     Excuse("etag-of-node", Header, _is_etag_of_another_node),
     Excuse("serves-no-reads", ErrorOfNode, _serves_no_reads),
@@ -158,10 +146,9 @@ EXCUSES: Final[list[Excuse[Any]]] = [
     Excuse("local", FieldOverTime, _has_habit(Reason.LOCAL)),
     Excuse("drifts", FieldOverTime, _has_habit(Reason.DRIFTS)),
     Excuse("regrouped", FieldOverTime, _has_habit(Reason.REGROUPED)),
-    Excuse(LATE_FIELD, FieldOverTime, _has_habit(Reason.SETTLES)),
     Excuse("undeclared-expiry", ChangedObject, lambda one: one.habits.has_seen_expiry(one.changes)),
-    Excuse(READ_TOO_SOON, ChangedAnswer, lambda change: change.was_too_soon and _may_have_settled(change)),
-    Excuse(ARRIVED_LATE, ChangedAnswer, _has_arrived_late),
+    Excuse("read-too-soon", ChangedAnswer, lambda change: change.was_too_soon and _may_have_settled(change)),
+    Excuse("arrived-late", ChangedAnswer, _has_arrived_late),
     Excuse("appeared-late", ChangedAnswer, _has_appeared_late),
     Excuse("same-drift", LaterDrift, lambda finding: finding.observed == finding.drift.differences),
     # Twins of the same age
@@ -176,15 +163,14 @@ EXCUSES: Final[list[Excuse[Any]]] = [
     Excuse("refused-briefly", RetriedRefusal, lambda refusal: not is_same_error(refusal.error, refusal.later_error)),
     Excuse("possible-outcome", FieldAfterUncertainChanges, _is_possible_outcome),
     # A twin that has met the same fault
-    Excuse(NOT_RECURRING, RepeatedFault, lambda fault: bool(fault.recurred) and not any(fault.recurred)),
+    Excuse("not-recurring", RepeatedFault, lambda fault: bool(fault.recurred) and not any(fault.recurred)),
 ]
 
 
 class Excuses:
-    """The rows that a run's criteria allow, and the differences that they have excused."""
+    """The differences that the rows have excused in one run."""
 
-    def __init__(self, criteria: Criteria) -> None:
-        self._allowed = [row for row in EXCUSES if row.name not in criteria.withheld_excuses]
+    def __init__(self) -> None:
         self._by_evidence: dict[type, list[Excuse[Any]]] = {}
         self._examples: dict[tuple[str, str, str], str] = {}  # by row, operation and field
 
@@ -192,7 +178,7 @@ class Excuses:
         """Return whether a row excuses a difference. If that was observed, note the first such row."""
         kind = type(difference)
         if kind not in self._by_evidence:
-            self._by_evidence[kind] = [row for row in self._allowed if issubclass(kind, row.needs)]
+            self._by_evidence[kind] = [row for row in EXCUSES if issubclass(kind, row.needs)]
         for row in self._by_evidence[kind]:
             if row.applies(difference):
                 for path, text in islice(difference.observed.items(), 1):

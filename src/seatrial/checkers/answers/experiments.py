@@ -19,7 +19,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Generator, Iterator, Sequence
-from functools import partial
 from itertools import compress, islice
 from typing import Final, NamedTuple, TypeAlias
 
@@ -27,11 +26,9 @@ from seatrial.checkers.answers import twin_choice
 from seatrial.checkers.answers.actions import (
     AGREEMENT_S,
     PAUSE_S_MAX,
-    PAUSE_S_MIN,
     POLL_S_MIN,
     Action,
     Experiment,
-    OtherWork,
     Pause,
     PlannedChange,
     Read,
@@ -74,13 +71,11 @@ SUSPECTS_IN_COHORT: Final = 2
 QUEUED_SUSPECTS_MAX: Final = 24  # They share one wait for the queue.
 PHASES: Final = 2  # A frequent periodic task may reach one batch of twins before it is first read.
 MANY_OBJECTS: Final = 5
-EXPIRING_OBJECTS_MAX: Final = 100
-TWINS_FOR_EXPIRY: Final = 2  # A change may race with a deadline, and so have another result in one of them.
 TWINNINGS_MAX: Final = 3  # A twin is useless if one of its changes has an unknown outcome.
 # The times for which twins are watched.
 WATCH_S_MIN: Final = 2.0  # A clock that counts whole seconds must move.
+WATCH_S_MAX: Final = 4.0  # `doctor` looks for slower habits.
 LATE_DATA_S: Final = 8.0  # With the time for sending and reading, this stays below SETTLING_S_MAX.
-SLOW_HABITS_IN_COHORT_S: Final = 20.0  # A cohort waits in real time, and may do so after each episode.
 SWEEP_S: Final = 65.0  # Many periodic tasks run once a minute.
 SLOW_CHANGE_VIRTUAL_S: Final = 605.0  # Only virtual time affords a wait for a queued change that takes ten minutes.
 Plan: TypeAlias = Iterator[Action]
@@ -102,7 +97,6 @@ class Experiments:
         self._requests = planner.requests
         self._comparison = comparison = planner.comparison
         self._settings = comparison.settings
-        self._waits = comparison.settings.criteria.waits
         self._objects = comparison.objects
         self._decisions = comparison.decisions
         self._twins = comparison.twins
@@ -122,30 +116,25 @@ class Experiments:
         entry = Twinned.of(key, original, purpose) if purpose else None
         return Twin(key, self._planner.changes_of(original, key), entry=entry)
 
-    def _watch_s(self, age_s: float, slow_habits_s: float) -> float:
-        """Return for how long to watch the twins of objects of this age, or for slow habits if the run awaits those."""
-        if self._requests.skips_waits:
-            return 0
-        wanted_s = slow_habits_s if self._waits.for_slow_habits else age_s
-        return max(WATCH_S_MIN, min(wanted_s, self._waits.twin_watch_s_max))
+    def _watch_s(self, age_s: float) -> float:
+        """Return for how long to watch the twins of objects of this age."""
+        return 0 if self._requests.skips_waits else max(WATCH_S_MIN, min(age_s, WATCH_S_MAX))
 
     # -- answers that have changed although no change was sent
 
-    def check(self, keys: Sequence[str], *, has_other_work: bool = False) -> Plan:
+    def check(self, keys: Sequence[str]) -> Plan:
         """Read these objects. Decide each changed answer by twins, and by reading it again."""
         deadline_s, is_first = self._now_s() + self._timeout, True
         yield self._check_of(keys)
         while suspects := self._simplest_changed():
-            end_of_sweep_s = self._now_s() + SWEEP_S
             if not all(self._settings.declared[one.question.read].has_key for one in self._decisions.suspects()):
-                yield Pause(self._watch_s(0, 0))  # A twin would change a read without a key, so that is repeated first.
+                yield Pause(self._watch_s(0))  # A twin would change a read without a key, so that is repeated first.
                 yield self._check_of([])
             known = set(self._open_differences())
-            twins = yield from self._watch_twins(suspects, has_other_work=has_other_work)
+            yield from self._watch_twins(suspects)
             if is_first:
                 yield from self._await_objects(len(keys), deadline_s)
                 is_first = False
-            yield Watch(twins, end_of_sweep_s - self._now_s(), is_wanted=partial(self._may_be_swept, suspects, keys))
             yield from self._explain_by_queue(suspects)
             yield from self._watch_keyless_changes(suspects)
             # The present twins are too young for a difference that has appeared meanwhile, so the next round decides
@@ -176,14 +165,11 @@ class Experiments:
         known = {one.question.key for one in suspects if one.signature in self._decisions.found}
         return [one for one in suspects if one.question.key not in known]
 
-    def _watch_twins(
-        self, keys: Sequence[str], keyless: Collection[Step] = (), *, has_other_work: bool = False
-    ) -> PlanOfTwins:
+    def _watch_twins(self, keys: Sequence[str], keyless: Collection[Step] = ()) -> Plan:
         """Make twins of some objects, send these changes without a key, and watch the twins."""
         if self._requests.skips_waits:
-            return []
-        began_s = self._now_s()
-        batches, watch_s = self._batches_and_watch(keys, began_s)
+            return
+        batches, watch_s = self._batches_and_watch(keys, self._now_s())
         twins: list[str] = []
         for originals in batches:
             yield Experiment(batch := [self._twin_of(key) for key in originals])
@@ -191,26 +177,22 @@ class Experiments:
         for step in keyless:
             yield Send([[PlannedChange(self._requests.new_key(), step, self._requests.nodes)]])
             yield Read(SurveyKind.UNFAULTED, twins, AGREEMENT_S)
-        if watch_s and has_other_work:  # The twins are not read meanwhile, so no habit can be timed.
-            yield OtherWork()
-            watch_s = max(PAUSE_S_MIN, began_s + watch_s - self._now_s())
         yield Watch(twins, min(watch_s, WATCH_S_MIN))
         yield Watch(twins, watch_s - WATCH_S_MIN, is_wanted=lambda: bool(self._decisions.suspects()))
-        return twins
 
     def _batches_and_watch(self, keys: Sequence[str], now_s: float) -> tuple[list[list[str]], float]:
         """Return the originals of each batch of twins, and the time for which to watch them all."""
         new = [one.question.key for one in self._new_suspects() if one.question.key in keys]
         age_s = now_s - min((self._objects.changed_ns(key) / 1e9 for key in new), default=now_s)
         if not self._settings.has_cohort:
-            return [[key] for key in keys], self._watch_s(age_s, now_s)
+            return [[key] for key in keys], self._watch_s(age_s)
         originals = [key for key in keys if key != UNUSED_KEY]
         if UNUSED_KEY in keys:  # Some recent objects stand for all that a read without a key may concern.
             originals += islice(filter(self._planner.remembers, reversed(self._requests.keys)), SUSPECTS_IN_COHORT)
         if not new:  # The twins of an earlier episode have been watched for these signatures.
-            return [originals], self._watch_s(0, 0) if self._waits.for_slow_habits else 0
+            return [originals], 0
         phases = 1 if self._has_script else PHASES
-        return [originals] * phases, self._watch_s(age_s, min(now_s, SLOW_HABITS_IN_COHORT_S))
+        return [originals] * phases, self._watch_s(age_s)
 
     def _explain_by_queue(self, keys: Collection[str]) -> Plan:
         """Give twins to these suspects, and to some others, if they had pending changes."""
@@ -239,33 +221,12 @@ class Experiments:
             yield self._check_of([])
             remaining = self._new_suspects()
             is_returning = bool(remaining) and len(self._planner.undecided_keys()) < len(undecided)
-            if not self._waits.for_altered_objects:
-                remaining = [one for one in remaining if one.actual is None or EXISTENCE in one.differences]
-            affected = len({one.question.key for one in remaining})
-            is_widespread = objects >= MANY_OBJECTS and affected > WIDESPREAD_SHARE * objects
+            missing = {one.question.key for one in remaining if one.actual is None or EXISTENCE in one.differences}
+            is_widespread = objects >= MANY_OBJECTS and len(missing) > WIDESPREAD_SHARE * objects
             has_time = self._settings.has_cohort and self._now_s() < deadline_s
             if not (has_time and (is_returning or is_widespread)):
                 return
             yield Pause(max(PAUSE_S_MAX, self._timeout / 6))
-
-    def _may_be_swept(self, keys: Collection[str], checked: Sequence[str]) -> bool:
-        """Return whether a new difference of these objects looks like the work of a task that also runs at the start.
-
-        Such a task affects most of the drawn objects that had some operation. Few bugs do, so few runs wait for it.
-        """
-        if self._has_script or not (self._settings.has_cohort and self._waits.for_slow_habits):
-            return False
-        affected: defaultdict[Signature, set[str]] = defaultdict(set)
-        for suspect in self._decisions.suspects():
-            if not (suspect.is_counter or suspect.signature in self._decisions.found):
-                affected[suspect.signature].add(suspect.question.key)
-        groups = (some for some in affected.values() if not some.isdisjoint(keys))
-        return any(self._are_most_of_their_kind(some, checked) for some in groups)
-
-    def _are_most_of_their_kind(self, keys: set[str], checked: Sequence[str]) -> bool:
-        shared = frozenset.intersection(*map(self._objects.operations, keys))
-        alike = [key for key in checked if shared <= self._objects.operations(key)]
-        return len(keys) >= max(MANY_OBJECTS, WIDESPREAD_SHARE * len(alike))
 
     # -- findings that a slow periodic task could explain
 
@@ -337,18 +298,11 @@ class Experiments:
     # -- objects that may have expired
 
     def begin_ageing(self) -> Plan:
-        """Make twins of the objects that may have expired. No fault may follow until `end_ageing`.
-
-        Twins that must be seen at their originals' ages grow old at once. Any others do so during the run's last work.
-        """
+        """Make twins of the objects that may have expired, and let them age. No fault may follow until `end_ageing`."""
         expiries, late_effects = self._comparison.expiries, self._comparison.pairs.late_effects
         if queued := list(filter(late_effects.lacks_twin, expiries.mismatches())):
             yield from QueueTwins(self._planner, queued, self._slow_change_s).plan()
         self._ageing = sorted(expiries.keys, key=lambda key: len(self._objects.changes(key)))
-        if not self._settings.criteria.compares.expiry_at_same_age:
-            self._ageing = self._ageing[:EXPIRING_OBJECTS_MAX]
-            yield Experiment([self._twin_of(key, TwinPurpose.EXPIRY) for key in self._ageing * TWINS_FOR_EXPIRY])
-            return
         for _ in range(TWINNINGS_MAX):
             if originals := expiries.lacking_twins():
                 yield self._at_same_ages(originals)
@@ -446,7 +400,7 @@ class Experiments:
     def _add_older_twins(self, suspects: Sequence[Original]) -> Plan:
         """Add twins that grow older, in case the difference is due to time or to chance."""
         age_s = max(one.age_ns for one in suspects) / 1e9
-        watch_s = self._watch_s(age_s, max(age_s, min(self._now_s(), SLOW_HABITS_IN_COHORT_S)))
+        watch_s = self._watch_s(age_s)
         yield self._imitating([one for one in suspects for _ in range(TWINS_MIN - len(one.twins))], watch_s)
         yield Read(SurveyKind.UNFAULTED, [one.twins[0].key for one in suspects], AGREEMENT_S)
         if differing := self._differing():
@@ -476,7 +430,7 @@ class Experiments:
         later: list[PlannedChange] = []
         for index, response in enumerate(original.responses):
             if index not in omitted:
-                insists = response.outcome is ChangeOutcome.ACCEPTED and self._waits.for_busy_nodes
+                insists = response.outcome is ChangeOutcome.ACCEPTED
                 change = PlannedChange(key, response.step, self._nodes_for(response), ATTEMPTS if insists else 1)
                 (earlier if index < original.baseline.changes else later).append(change)
         return Twin(key, earlier, later, Twinned(key, original.key, omitted, original.is_reference))

@@ -18,7 +18,6 @@ from itertools import chain, pairwise, product, takewhile
 from typing import Final, NamedTuple
 
 from seatrial.checkers.answers import rules
-from seatrial.checkers.answers.drawn import has_reference
 from seatrial.checkers.answers.fields import (
     Answer,
     Difference,
@@ -30,15 +29,13 @@ from seatrial.checkers.answers.fields import (
 )
 from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.late_effects import LATENESS_NS
-from seatrial.checkers.answers.log import UNUSED_KEY, Change, Failure, Question, RunSettings
+from seatrial.checkers.answers.log import UNUSED_KEY, Failure, Question
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import Finding, Mismatch, Replies
 from seatrial.checkers.answers.timelines import general_error, general_errors
 from seatrial.checkers.answers.twin_rules import FieldOfTwin, size_at
 
-SENDING_NS_MAX: Final = 1_000_000_000  # If a twin gets all changes at once, a later one may meet other deadlines.
 ROUNDING_NS: Final = 1_000_000_000  # A system may round a deadline to whole seconds.
-AGE_NS_MAX: Final = 120_000_000_000
 OUTAGES_MAX: Final = 3  # surveys in a row, after which a twin is given up
 
 
@@ -47,17 +44,13 @@ class _Suspicion:
     """The differences that one check has found, and the age that the twins must reach after their last change.
 
     Attributes:
-        has_late_changes: Whether it got changes long after its first deadline's start, which the twins get at once.
         changes: The number of changes that the object had got.
-        is_confirmed: Whether a later reading has shown the differences again.
     """
 
     before: Replies
     findings: list[Finding]
     age_ns: int
-    has_late_changes: bool
     changes: int
-    is_confirmed: bool = False
 
     @property
     def after(self) -> Replies:
@@ -141,7 +134,7 @@ class FieldAtSameAge(Difference):
         if path not in changed_in_twin:  # The twin may have lost it before it was first read.
             has_fewer = old.count(path) <= after.count(path) < before.count(path)
             return has_fewer or old.without_key(path) == after.without_key(path)
-        if self.habits.criteria.compares.expiry_at_same_age and self._has_gained(before, after):
+        if self._has_gained(before, after):
             return False
         loss, loss_of_twin = size_at(path, before) - size_at(path, after), size_at(path, young) - size_at(path, old)
         return size_at(path, after) >= size_at(path, old) or loss <= max(0, loss_of_twin)
@@ -174,20 +167,14 @@ class Conclusion(NamedTuple):
 class Expiries:
     """The objects that await a twin. The run makes all of those after its last fault, so that it waits only once.
 
-    If the criteria compare `expiry_at_same_age`, the twins get their changes at the same ages as their originals, and
-    every difference is decided. Otherwise, they get them at once, which takes less time.
+    The twins get their changes at the same ages as their originals.
 
     Attributes:
         undecided: The objects that have changed, and for which no twin could show why.
         refusals: For each read, the last error of a twin that may mean its expiry, but that did not count as such.
     """
 
-    def __init__(
-        self, settings: RunSettings, pairs: Pairs, is_excused: IsExcused, as_finding: Callable[[Mismatch], Finding]
-    ) -> None:
-        self._declared = settings.declared
-        self._at_same_age = settings.criteria.compares.expiry_at_same_age
-        self._doubts_errors = settings.criteria.compares.failing_twins
+    def __init__(self, pairs: Pairs, is_excused: IsExcused, as_finding: Callable[[Mismatch], Finding]) -> None:
         self._pairs = pairs
         self._habits = pairs.habits
         self._objects = pairs.objects
@@ -226,8 +213,7 @@ class Expiries:
         before = self._baseline(before)
         if replies.late or not self._objects.has_fault_followed(before.position):
             return None
-        has_appeared = self._at_same_age and self._exists(replies)
-        if not (habits.exists(before.answers[0]) or has_appeared):
+        if not (habits.exists(before.answers[0]) or self._exists(replies)):
             return None
         mismatches = self._mismatches(replies, before)
         self._suspect(before, self._unexplained(mismatches))
@@ -245,7 +231,7 @@ class Expiries:
             return
         if was_listed := question.key in self._pairs.listings.moved:  # So it did still exist after that change.
             self.undecided.add(question)
-        if last is None or not self._at_same_age or "*" in habits.declared.volatile or replies.late:
+        if last is None or "*" in habits.declared.volatile or replies.late:
             return
         if was_listed or self._is_imitable_since(last):
             self._suspect(last, self._mismatches(replies, last))
@@ -282,18 +268,9 @@ class Expiries:
         if not findings:
             return
         self.undecided.add(question)
-        changes, since_ns = self._objects.changes(question.key), self._objects.expiring_since_ns(question.key)
-        if self._at_same_age:
-            since_ns = changes[-1].time_ns
-        age_ns = findings[0].mismatch.replies.ended_ns - since_ns
-        late = [one for one in changes if one.time_ns > since_ns + SENDING_NS_MAX]
-        if self._at_same_age or (age_ns <= AGE_NS_MAX and not any(map(self._depends_on_deadlines, late))):
-            suspicion = _Suspicion(before, findings, age_ns, bool(late), len(changes))
-            self._suspicions.setdefault(question, []).append(suspicion)
-
-    def _depends_on_deadlines(self, change: Change) -> bool:
-        """Return whether a change sets a deadline, or picks its target from what has not expired."""
-        return self._declared[change.operation].expires or has_reference(change.value)
+        changes = self._objects.changes(question.key)
+        age_ns = findings[0].mismatch.replies.ended_ns - changes[-1].time_ns
+        self._suspicions.setdefault(question, []).append(_Suspicion(before, findings, age_ns, len(changes)))
 
     # -- the experiment
 
@@ -327,11 +304,11 @@ class Expiries:
         if self._outages[question]:
             earlier.pop()
         is_outage = _is_outage(replies, habits, survey)
-        if self._doubts_errors and not (is_outage or self._shows_state(replies)):
+        if not (is_outage or self._shows_state(replies)):
             errors = self._unusual_errors(replies) or [one.error for one in replies.errors.values()]
             is_outage, self.refusals[question.read] = True, errors[0]
         self._outages[question] = self._outages[question] + 1 if is_outage else 0
-        if earlier and self._at_same_age:
+        if earlier:
             for before, after in earlier[-1].by_node_with(replies):
                 self._ageing.update((question.read, field_of(path)) for path in habits.varying(before, after))
         earlier.append(replies)
@@ -354,7 +331,7 @@ class Expiries:
         """
         if replies.late or not self._is_current(suspicion.before):
             return
-        if self._at_same_age and replies.errors and self._objects.has_fault_followed(suspicion.after.position):
+        if replies.errors and self._objects.has_fault_followed(suspicion.after.position):
             return
         mismatches = self._mismatches(replies, suspicion.before)
         lasting = {one.signature for one in mismatches}
@@ -363,7 +340,6 @@ class Expiries:
             suspicion.findings = [one for one in suspicion.findings if one.mismatch.signature in lasting]
             if has_returned:  # What it lacks now may have expired, so the twins must reach its present age.
                 self._suspect(suspicion.before, self._unexplained(mismatches))
-        suspicion.is_confirmed |= all(one.mismatch.signature in lasting for one in suspicion.findings)
 
     def _exists(self, replies: Replies) -> bool:
         return any(map(self._habits[replies.question.read].exists, replies.answers))
@@ -408,8 +384,6 @@ class Expiries:
 
     def resting(self, now_ns: int) -> set[str]:
         """Return a twin of each lost object that was not read at this age, because a read may renew a deadline."""
-        if not self._at_same_age:
-            return set()
         resting, needed = set(), set()
         for suspicion in chain.from_iterable(self._suspicions.values()):
             twins = self._faithful_twins(suspicion)
@@ -443,8 +417,7 @@ class Expiries:
             are_old_enough = all(self._is_old_enough(one, suspicion) for one in twins)
             has_further_changes = len(self._objects.changes(question.key)) > suspicion.changes  # So have the twins.
             is_punctual = any(self._is_punctual(one.last.question.key, question.key) for one in twins)
-            is_certain = is_punctual if self._at_same_age else suspicion.is_confirmed
-            if has_further_changes or self._objects.has_overlap(question.key) or not (are_old_enough and is_certain):
+            if has_further_changes or self._objects.has_overlap(question.key) or not (are_old_enough and is_punctual):
                 return False
         conclusion.findings.extend(findings)
         if findings or self._exists(self._latest.get(question, suspicion.after)):
@@ -460,24 +433,11 @@ class Expiries:
         return self._objects.changed_ns(twin) + suspicion.age_ns + LATENESS_NS + settling_ns
 
     def _faithful_twins(self, suspicion: _Suspicion) -> list[AgedTwin]:
-        """Return the twins that have accepted the same changes as their original, as they were up to its age.
-
-        After late changes, the twins must also have begun with the original's values in the fields that have changed.
-        """
+        """Return the twins that have accepted the same changes as their original, as they were up to its age."""
         read, original = suspicion.before.question
         keys = (key for key in self._twins.get(original, ()) if self._objects.have_same_changes(key, original))
         aged = ((key, self._aged.get(Question(read, key))) for key in keys)
-        twins = [twin.until(self._due_ns(key, suspicion)) for key, twin in aged if twin]
-        if not suspicion.has_late_changes:
-            return twins
-        before, habits = suspicion.before.answers[0], self._habits[read]
-        fields = {field_of(path) for one in suspicion.findings for path in one.mismatch.differences}
-        paths = [path for path in before.fields if field_of(path) in fields and not habits.is_ignored_over_time(path)]
-
-        def began_alike(twin: AgedTwin) -> bool:
-            return any(all(one.without_key(at) == before.without_key(at) for at in paths) for one in twin.first.answers)
-
-        return twins if all(map(began_alike, twins)) else []
+        return [twin.until(self._due_ns(key, suspicion)) for key, twin in aged if twin]
 
     def _unexcused_part(self, mismatch: Mismatch, twins: list[AgedTwin], age_ns: int) -> Mismatch | None:
         """Return the part of a mismatch for which the twins give no excuse, if there is any."""
@@ -504,7 +464,7 @@ class Expiries:
     def _is_altered(self, mismatch: Mismatch) -> bool:
         """Return whether an object has lost nothing, but differs in a field that age has changed in no twin."""
         before, after, paths = mismatch.expected, mismatch.actual, mismatch.differences
-        if not self._at_same_age or after is None or EXISTENCE in paths:
+        if after is None or EXISTENCE in paths:
             return False
         has_lost_values = any(after.count(path) < before.count(path) for path in before.fields)
         return not has_lost_values and self._ageing.isdisjoint((mismatch.question.read, field_of(at)) for at in paths)

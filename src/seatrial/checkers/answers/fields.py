@@ -295,22 +295,17 @@ def _shown(values: Sequence[str]) -> str:
     return values[0] if len(values) == 1 else f"[{', '.join(values)}]"
 
 
-def is_rearrangement(
-    one: Answer, other: Answer, name: str, is_ignored: Callable[[str], bool], *, any_row_numbers: bool = False
-) -> bool:
+def is_rearrangement(one: Answer, other: Answer, name: str, is_ignored: Callable[[str], bool]) -> bool:
     """Return whether only roles or row numbers have moved between the elements of the list in the field `name`.
 
-    A lone number beside a position is taken for the value at that position, and not for a row. With `any_row_numbers`,
-    a row number is any column that is the same in both answers and counts up or down, even in quotes.
+    A lone number beside a position is taken for the value at that position, and not for a row.
     """
     columns = {path: values for path, values in one.fields.items() if field_of(path) == name and not is_ignored(path)}
     roles = {path for path, values in columns.items() if _are_roles(values)}
     positions = {path for path in columns if all(are_positions(side.fields.get(path, [])) for side in (one, other))}
     rest = [values for path, values in columns.items() if path not in positions]
     is_lone_number = len(rest) == 1 and all(map(_NUMBER.fullmatch, rest[0]))
-    if any_row_numbers:
-        positions |= {path for path, values in columns.items() if _counts(values) and values == other.fields.get(path)}
-    movable = roles if is_lone_number and not any_row_numbers else roles | positions
+    movable = roles if is_lone_number else roles | positions
     remaining = differences(one, other, lambda path: path in movable or path.endswith(ORDER) or is_ignored(path))
     return name not in map(field_of, remaining)
 
@@ -323,11 +318,6 @@ def _are_roles(values: list[str]) -> bool:
 
 def are_positions(values: list[str]) -> bool:
     return any(values == list(map(str, range(first, first + len(values)))) for first in (0, 1))
-
-
-def _counts(values: list[str]) -> bool:
-    numbers = [int(text) for value in values if (text := value.strip('"')).isdecimal()]
-    return len(numbers) == len(values) and {later - earlier for earlier, later in pairwise(numbers)} in ({1}, {-1})
 
 
 def describe_differences(found: Mapping[str, str]) -> str:

@@ -3,7 +3,7 @@
 A sound system rarely gives the same answer twice: a field may count requests, name the node, or follow the clock. Such
 a *habit* looks like damage if a fault lies between two answers. So `learning` watches objects that have met no fault,
 and enters each field that differs anyway here, with its evidence. The rows of `excuses` then leave that field out, and
-the run goes on checking the others. The run's criteria decide whether the entry costs a warning or the verdict.
+the run goes on checking the others. It is UNKNOWN until the system declares the habit.
 
 Invariant: every entry is listed by `omissions`. Whether an object exists is never left out as a field.
 """
@@ -17,7 +17,6 @@ from enum import StrEnum, auto
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from seatrial.checkers.answers.criteria import ANY_ORDER, LATE_FIELD, Criteria
 from seatrial.checkers.answers.fields import (
     ORDER,
     WHOLE,
@@ -46,7 +45,6 @@ class Reason(StrEnum):
     """The observations that show a habit. The comment on each names the comparisons from which it removes a path."""
 
     VARIES = auto()  # all, because it differed between requests, or between nodes before any change
-    ORDER = auto()  # none, because only the order of a list varied under an edition that does not compare it
     LOCAL = auto()  # those over time, because it differed between nodes after a change
     DRIFTS = auto()  # those over time, because it changed with time alone
     REGROUPED = auto()  # those over time, because values move between its elements with the state of the cluster
@@ -128,9 +126,8 @@ class Habits:
         fluctuating: The paths on which nodes had agreed, and which then kept changing during a check.
     """
 
-    def __init__(self, declared: Declaration, criteria: Criteria, written: Written, is_excused: IsExcused) -> None:
+    def __init__(self, declared: Declaration, written: Written, is_excused: IsExcused) -> None:
         self.declared = declared
-        self.criteria = criteria
         self.missing: Answer | None = None
         self.error_if_missing = ""
         self.passing_errors: set[str] = set()
@@ -156,10 +153,10 @@ class Habits:
         self.learned[Reason.EXPIRES].setdefault(names, Habit(Reason.EXPIRES, names, evidence, changes=changes))
 
     def has_habit(self, path: str, reason: Reason) -> bool:
-        """Return whether a habit covers a path. Under some criteria, none covers a field that the client wrote."""
+        """Return whether a habit covers a path. None covers a field that the client wrote."""
         if not (self.learned[reason] and is_within(path, self.learned[reason])) or path == EXISTENCE:
             return False
-        return not (self.criteria.compares.written_fields and self.is_written(path))
+        return not self.is_written(path)
 
     @property
     def slowest_arrival(self) -> Habit | None:
@@ -174,11 +171,6 @@ class Habits:
         """The time within which it shows a change, as far as it is declared or has been seen."""
         seen_s = slowest.seconds if (slowest := self.slowest_arrival) else 0
         return round(1e9 * max(self.declared.settles_within, seen_s))
-
-    @property
-    def waiting_ns(self) -> int:
-        """The time after a change within which the run does not rely on its answers."""
-        return self.settling_ns if self.criteria.waits.for_late_reads else round(1e9 * self.declared.settles_within)
 
     @property
     def appears_late(self) -> bool:
@@ -259,20 +251,7 @@ class Habits:
         found = {path: text for path, text in found.items() if not self.excuses_header(path, text, one, other)}
         if self._differ_in_existence(one, other):
             return {EXISTENCE: "present and absent" if self.exists(one) else "absent and present", **found}
-        if not (found or ANY_ORDER in self.criteria.withheld_excuses):
-            self._note_order(one, other, is_ignored)
         return found
-
-    def _note_order(self, one: Answer, other: Answer, is_ignored: Callable[[str], bool]) -> None:
-        """List the orders that differ, for a run that excuses them all."""
-        known = self.learned[Reason.ORDER]
-
-        def is_passed_over(path: str) -> bool:
-            if path.endswith(ORDER) and not header_at(path):
-                return path in known or self.is_declared_ignored(path)
-            return is_ignored(path)
-
-        self.learn(Reason.ORDER, differences(one, other, is_passed_over), "between two answers")
 
     def _differ_in_existence(self, one: Answer, other: Answer) -> bool:
         """Return whether only one of two answers has the object."""
@@ -333,16 +312,13 @@ class Habits:
         """Yield a sentence for each kind of field that a declaration or a habit keeps from being compared."""
         name, declared, varying = self.declared.name, self.declared, self.learned[Reason.VARIES].keys()
         survival = "whether {} of {} survives a restart, because it "
-        is_withheld = LATE_FIELD in self.criteria.withheld_excuses
-        late = () if is_withheld else self.learned[Reason.SETTLES].keys() - {EXISTENCE}
         reasons: dict[str, tuple[str, Collection[str]]] = {
             "declared": ("{} of {}, as declared", [*declared.ignore, *(one + ORDER for one in declared.unordered)]),
             "volatile": (survival + "is declared volatile", declared.volatile),
             "unstable": ("{} of {}, which differed without a fault", varying),
             "local": (survival + "differed between nodes without one", self.learned[Reason.LOCAL].keys() - varying),
-            "drifting": (survival + "changed without one", {*self.learned[Reason.DRIFTS], *late}),
+            "drifting": (survival + "changed without one", self.learned[Reason.DRIFTS]),
             "regrouped": (survival + "changed in the same way for a new object", self.learned[Reason.REGROUPED]),
-            "unordered": ("{} of {}, which varied", self.learned[Reason.ORDER]),
         }
         for reason, (text, paths) in reasons.items():
             if paths:

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from seatrial.checkers.answers import rules
-from seatrial.checkers.answers.criteria import HabitCost
 from seatrial.checkers.answers.fields import (
     ELEMENTS,
     ORDER,
@@ -83,13 +82,6 @@ def from_order_on_nodes(replies: Replies, habits: Habits) -> None:
         habits.learn(Reason.VARIES, orders, "between nodes without a fault")
 
 
-def from_missing_object(replies: Replies, earlier: Replies, habits: Habits) -> None:
-    """Learn the fields that describe the server, such as its term. Before edition 0.8, those need no declaration."""
-    for mismatch in list(rules.over_time(replies, earlier, habits)):
-        if EXISTENCE not in mismatch.differences:
-            habits.learn(Reason.DRIFTS, mismatch.differences, "across a fault, even for an object that does not exist")
-
-
 def from_fluctuation(replies: Replies, earlier: Replies, habits: Habits) -> None:
     """Learn the fields that kept changing in a check after a fault, if they do so in a watched object too."""
     if not habits.fluctuating:
@@ -109,13 +101,11 @@ def is_refused_as_missing(replies: Replies, habits: Habits, survey: Mapping[Ques
     """Return whether all nodes refuse this object in particular. A busy system also refuses the unused key."""
     if replies.answers or any(reply.failure is not Failure.REFUSED for reply in replies.failures.values()):
         return False
-    if habits.criteria.waits.for_busy_nodes:
-        if _is_error_if_missing(replies, habits):
-            return True
-        # An error of its own may mean that the object has expired. That is safe to assume only if it costs UNKNOWN.
-        may_pass = not habits.passing_errors.isdisjoint(general_errors([replies]))
-        if may_pass or habits.criteria.habit_cost is not HabitCost.UNKNOWN:
-            return False
+    if _is_error_if_missing(replies, habits):
+        return True
+    if not habits.passing_errors.isdisjoint(general_errors([replies])):
+        return False
+    # An error of its own may mean that the object has expired. That is safe to assume, because it costs UNKNOWN.
     unused = survey.get(Question(replies.question.read, UNUSED_KEY))
     return unused is None or bool(unused.answers) or _is_error_if_missing(unused, habits)
 
@@ -144,7 +134,7 @@ class Learner:
         """Learn from a request that was repeated at once."""
         if self._objects.is_expiring(ageing.after.key):
             habits.learn(Reason.VARIES, dict(self._beyond_deadlines(ageing, habits)), "between two requests")
-        elif not (habits.criteria.waits.for_late_reads and self._learn_arrival(ageing, habits)):
+        elif not self._learn_arrival(ageing, habits):
             habits.learn(Reason.VARIES, ageing.differences, "between two requests")
 
     def from_expiring(self, ageing: Ageing, habits: Habits) -> None:
@@ -194,7 +184,7 @@ class Learner:
         if not (ageing.differences and self._objects.is_settled(key)) or self._learn_arrival(ageing, habits):
             return
         has_lost_data = any(map(habits.is_written, self._arrivals(ageing, habits)))
-        if habits.criteria.compares.written_fields and has_lost_data and self._objects.changes(key):
+        if has_lost_data and self._objects.changes(key):
             self._learn_expiry(key, habits, f"{describe_differences(ageing.differences)} {ageing.circumstance}")
         else:
             habits.learn(Reason.DRIFTS, ageing.differences, ageing.circumstance)
@@ -202,12 +192,11 @@ class Learner:
     def from_existence(self, ageing: Ageing, habits: Habits, *, has_fallen_counter: bool) -> None:
         """Learn from an object that has appeared or disappeared. A declared expiry matters only to its counters."""
         key = ageing.after.key
-        may_be_late = habits.criteria.waits.for_late_reads and ageing.age_s <= SETTLING_S_MAX
-        is_late_reset = may_be_late and self._ends_with_reset(key)
+        is_late_reset = ageing.age_s <= SETTLING_S_MAX and self._ends_with_reset(key)
         is_declared = any(self._declared[name].expires for name in self._objects.operations(key))
         if EXISTENCE in ageing.differences and (is_late_reset or not habits.exists(ageing.before)):
             habits.learn(Reason.SETTLES, {EXISTENCE: ageing.differences[EXISTENCE]}, ageing.circumstance, ageing.age_s)
-        elif has_fallen_counter or not (habits.criteria.compares.expiring_objects and is_declared):
+        elif has_fallen_counter or not is_declared:
             self._learn_expiry(key, habits, f"an object disappeared {ageing.circumstance}")
 
     def from_listing(self, ageing: Ageing, habits: Habits, gone: Sequence[str]) -> None:
@@ -235,8 +224,7 @@ class Learner:
         arrivals = self._arrivals(ageing, habits)
         if ageing.age_s > SETTLING_S_MAX:  # Neither a periodic task nor an expiry adds what the client wrote.
             grown = [path for path in arrivals if ageing.after.count(path) > ageing.before.count(path)]
-            late_data = filter(habits.is_written, grown) if habits.criteria.compares.late_data else ()
-            arrivals = {path: arrivals[path] for path in late_data}
+            arrivals = {path: arrivals[path] for path in grown if habits.is_written(path)}
         if arrivals:
             habits.learn(Reason.SETTLES, arrivals, ageing.circumstance, ageing.age_s)
             habits.learn(Reason.SETTLES, ageing.differences, ageing.circumstance)

@@ -77,11 +77,11 @@ class Listings:
         if not has_met_fault:  # One may have expired since its own read. Only after a fault is that read repeated.
             unexpired.difference_update(self.no_longer_named(replies, earlier))
         steady = self._steady(earlier) | dict.fromkeys(unexpired, True)
-        volatile = self._partly_volatile(earlier) if habits.criteria.compares.list_entries else {}
+        volatile = self._partly_volatile(earlier)
         names_in = partial(self._names_in, habits=habits)
         found = list(rules.of_named_objects(replies, earlier, names_in, steady, volatile, self.ids.name_of))
         is_unchanged = self._objects.last_at < earlier.position
-        if habits.criteria.compares.list_entries and replies.answers and not found:
+        if replies.answers and not found:
             if has_met_fault and (dropped := self._of_pending_objects(replies, earlier)):
                 return dropped
             if is_unchanged:

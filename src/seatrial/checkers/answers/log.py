@@ -13,7 +13,6 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from msgspec import Struct, field
 
 from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
-from seatrial.checkers.answers.criteria import LEARNS_HABITS, Criteria
 from seatrial.checkers.answers.sequences import Severity, Step
 from seatrial.checkers.problems import Signature
 
@@ -54,22 +53,16 @@ class RunSettings:
 
     Attributes:
         declared: The operations by name.
-        expects_replication: Whether `unreplicated-change` fails the run. Only then is it worth waiting for.
         has_cohort: Whether the trial tests many objects. Each episode then decides again, because another object with a
             known signature may show another bug.
         is_alone: Whether the log has every change that the system got. Only then are reads without a key compared.
+        may_lack_evidence: Whether the run followed other rules, and so may have omitted some readings and twins.
     """
 
     declared: dict[str, Declaration]
-    criteria: Criteria = LEARNS_HABITS
-    expects_replication: bool = False
     has_cohort: bool = False
     is_alone: bool = False
-
-    @property
-    def logs_responses(self) -> bool:
-        """Whether the log has the responses that a comparison with twins needs."""
-        return self.has_cohort or self.criteria.compares.slow_links
+    may_lack_evidence: bool = False
 
 
 class Question(NamedTuple):
@@ -111,8 +104,7 @@ class Reply(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         served_by: The node that gave the answer, if the request was redirected.
-        is_broken: Whether the read failed, and the node did not decline it as a standby does. Releases before 0.9.0 did
-            not record this.
+        is_broken: Whether the read failed, and the node did not decline it as a standby does.
     """
 
     nodes: tuple[int | None, ...]
@@ -144,7 +136,7 @@ class Change(_Entry, frozen=True):
     Attributes:
         time_ns: The time at which it ended, `lasted_ns` after it was sent.
         texts: The start of each generated text.
-        is_queued: Whether it was answered with the status 202. Releases before 0.9.0 did not record this.
+        is_queued: Whether it was answered with the status 202.
     """
 
     operation: str
@@ -168,7 +160,7 @@ class Faulted(_Entry, frozen=True):
     """The injection of a fault, when so many `episodes` had begun.
 
     A fault that `slows_links` keeps every node running and reachable, and has the cohort's changes sent through it.
-    The time is 0 in logs from before release 0.10.
+    The time is 0 if a stored log lacks it.
     """
 
     episodes: int
@@ -210,13 +202,13 @@ class Surveyed(_Entry, frozen=True):
 
 
 class Controlled(_Entry, frozen=True):
-    """The entry that release 0.7 wrote in place of a `TwinsEnded` with these keys."""
+    """An entry that only stored logs have, in place of a `TwinsEnded` with these keys."""
 
     keys: tuple[str, ...]
 
 
 class Responded(_Entry, frozen=True):
-    """The end of a change in a trial with a cohort. It `is_concurrent` if it overlapped another of the same object."""
+    """The end of a change of a cohort's object. It `is_concurrent` if it overlapped another of the same object."""
 
     key: str
     step: Step
@@ -314,11 +306,6 @@ def _purpose_of(entry: Twinned | TwinsEnded) -> TwinPurpose:
 TwinEntry: TypeAlias = Responded | Twinned | TwinsRead | Retried | TwinsEnded
 Entry: TypeAlias = Change | Sent | Faulted | Peak | Survey | Reading | Surveyed | TwinEntry
 StoredEntry: TypeAlias = Entry | Controlled
-
-
-def converted(entry: StoredEntry) -> Entry:
-    """Return an entry of any release in today's form."""
-    return TwinsEnded(is_complete=True, keys=entry.keys) if isinstance(entry, Controlled) else entry
 
 
 class Repetition(Struct, frozen=True, kw_only=True):

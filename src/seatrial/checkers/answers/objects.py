@@ -191,7 +191,7 @@ class Objects:
     def changed_ns(self, key: str | None, position: float = math.inf) -> int:
         """Return the time of an object's last change before a position, or that of any object's for None.
 
-        It is 0 in the logs of release 0.7.
+        It is 0 if a stored log lacks the time.
         """
         series = [self._times] if key is None else [self._of(key).times, self._keyless.times]
         return max((times[count - 1][1] for times in series if (count := bisect_left(times, (position,)))), default=0)

@@ -73,10 +73,8 @@ class Pairs:
             else:
                 found += rules.failed_reads(replies, self.working_keyless.get(question), habits)
             found += rules.fallen_counters(replies, self.floors(question))
-            if earlier and over_time and (has_key or habits.criteria.compares.keyless_reads):
+            if earlier and over_time:
                 found += self.over_time(replies, earlier, survey)
-        if not self.settings.expects_replication:
-            found = [milder for mismatch in found for milder in rules.without_edition(mismatch, habits)]
         by_signature: dict[Signature, Mismatch] = {}
         for mismatch in (one for one in found if not self.is_excused(one)):
             by_signature.setdefault(mismatch.signature, mismatch)
@@ -166,8 +164,8 @@ class Pairs:
 
     def is_too_soon(self, question: Question, time_ns: int, position: int) -> bool:
         """Return whether a read at this time and position came before it had to show the last change."""
-        waiting_ns = self.habits[question.read].waiting_ns
-        return bool(waiting_ns) and time_ns - self.changed_ns(question, position) < waiting_ns
+        settling_ns = self.habits[question.read].settling_ns
+        return bool(settling_ns) and time_ns - self.changed_ns(question, position) < settling_ns
 
     def changed_ns(self, question: Question, position: float) -> int:
         """Return the time of the last change before a position that concerns a question."""
@@ -178,7 +176,7 @@ class Pairs:
     def settled_ns(self, questions: Iterable[Question]) -> int:
         """Return the time from which the answers to these questions must show all changes so far."""
         compared = (one for one in questions if self.settings.is_alone or self._declared[one.read].has_key)
-        waiting = ((one, self.habits[one.read].waiting_ns) for one in compared)
+        waiting = ((one, self.habits[one.read].settling_ns) for one in compared)
         return max((self.changed_ns(one, math.inf) + ns for one, ns in waiting if ns), default=0)
 
     def since_last_change(self, question: Question) -> Replies | None:

@@ -65,8 +65,6 @@ class Planner:
     def settled_ns(self, questions: Sequence[Question]) -> int:
         """Return the time from which the answers to these questions must show all changes so far."""
         due_ns = self._pairs.settled_ns(questions)
-        if not self._settings.criteria.waits.for_late_reads:
-            return due_ns
         undeclared = (one for one in questions if not self._settings.declared[one.read].settles_within)
         changed_ns = max((self._pairs.changed_ns(one, math.inf) for one in undeclared), default=0)
         return max(due_ns, changed_ns + round(SETTLE_S * 1e9)) if changed_ns else due_ns
@@ -142,9 +140,8 @@ class Planner:
     def changes_of(self, original: str, twin: str) -> list[PlannedChange]:
         """Return the changes that an object may have received, as those of its twin."""
         nodes = sorted(self.requests.nodes, key=lambda node: node not in self._accepting)
-        attempts = ATTEMPTS if self._settings.criteria.waits.for_busy_nodes else 1
         steps = (Step(change.operation, change.value) for change in self._objects.changes(original))
-        return [PlannedChange(twin, step, nodes, attempts) for step in steps]
+        return [PlannedChange(twin, step, nodes, ATTEMPTS) for step in steps]
 
     def changes_of_replacement(self, key: str, slow: Collection[str]) -> list[Step]:
         """Return an object's changes if the healthy cluster has left it in doubt, without the `slow` operations."""

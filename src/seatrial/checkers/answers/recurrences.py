@@ -14,7 +14,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from seatrial.checkers.answers.criteria import NOT_RECURRING
 from seatrial.checkers.answers.fields import ORDER, Answer, Difference, IsExcused, field_of, is_of_whole_list
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, Reason
 from seatrial.checkers.answers.http_fields import CONTENT_TYPE, header_at, is_status
@@ -105,7 +104,7 @@ class Recurrences:
         """A task that has changed an object since its first answer also makes it differ from a younger twin."""
         habits = self._habits.get(mismatch.question.read)
         is_over_time = mismatch.twins or (mismatch.may_be_expiry and not mismatch.is_beyond_expiry)
-        if habits is None or NOT_RECURRING in habits.criteria.withheld_excuses:
+        if habits is None:
             return False
         return bool(is_over_time) and is_excusable(mismatch, habits)
 

@@ -14,9 +14,8 @@ from dataclasses import dataclass, field, replace
 from itertools import combinations
 from typing import Final, NamedTuple, TypeAlias
 
-from seatrial.checkers.answers.fields import ELEMENTS, WHOLE, Answer, differences, field_of, is_rearrangement, is_within
+from seatrial.checkers.answers.fields import ELEMENTS, WHOLE, Answer, field_of, is_rearrangement, is_within
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among, listed
-from seatrial.checkers.answers.http_fields import header_at
 from seatrial.checkers.answers.log import Change, Failure, Peak, Question, Reading, Reply
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity
 from seatrial.checkers.problems import Signature
@@ -107,7 +106,6 @@ class Mismatch:
         actual: The answer that contradicts it, or None if that is an error.
         differences: Text such as "4 and 1" for each path at which the two differ.
         errors: The errors that contradict it, by node.
-        former_error: The error in the signature that release 0.6 gave it, which named no field.
         may_be_lag: Whether it must last for a survey's patience to count.
         may_be_expiry: Whether it counts only if a twin of the object does not change in the same way by itself.
         is_counter: Whether `expected` is the peak of a declared counter.
@@ -124,7 +122,6 @@ class Mismatch:
     actual: Answer | None = None
     differences: Mapping[str, str] = field(default_factory=dict)
     errors: Mapping[int | None, Reply] = field(default_factory=dict)
-    former_error: str = ""
     may_be_lag: bool = True
     may_be_expiry: bool = False
     since: int = 0
@@ -173,7 +170,6 @@ def between_nodes(replies: Replies, habits: Habits) -> Iterator[Mismatch]:
                 expected=one,
                 actual=other,
                 differences=paths,
-                former_error=replies.question.read,
                 may_be_expiry=name == UNSTABLE_ANSWER,
             )
             yield from (_unless_rearranged(part, habits.is_ignored) for part in _by_field(whole))
@@ -201,19 +197,6 @@ def _by_field(mismatch: Mismatch) -> list[Mismatch]:
     ]
 
 
-def without_edition(mismatch: Mismatch, habits: Habits) -> Iterator[Mismatch]:
-    """Yield a mismatch under the name that it has for a system without an edition.
-
-    A node that declines a read which another node answers may be a standby, and numbered rows may come in any order.
-    Both then get the name of an anomaly that only warns.
-    """
-    if mismatch.signature.anomaly != UNREADABLE or not mismatch.replies.answers or is_broken(mismatch, habits):
-        is_ignored = habits.is_ignored_over_time if mismatch.may_be_expiry else habits.is_ignored
-        yield _unless_rearranged(mismatch, is_ignored, any_row_numbers=True)
-    elif not habits.excuses_refusal(mismatch.observed):
-        yield replace(mismatch, signature=refusal_by_one_node(mismatch.question.read))
-
-
 def is_broken(mismatch: Mismatch, habits: Habits) -> bool:
     """Return whether a node fails at a read that all nodes used to answer, in a way that no standby explains."""
     if mismatch.signature.anomaly != UNREADABLE or habits.excuses_refusal({}):
@@ -221,9 +204,7 @@ def is_broken(mismatch: Mismatch, habits: Habits) -> bool:
     return any(reply.is_broken for reply in mismatch.errors.values())
 
 
-def _unless_rearranged(
-    mismatch: Mismatch, is_ignored: Callable[[str], bool], *, any_row_numbers: bool = False
-) -> Mismatch:
+def _unless_rearranged(mismatch: Mismatch, is_ignored: Callable[[str], bool]) -> Mismatch:
     """Give a milder name to the mismatch of one field if a sound system could have rearranged its list in that way."""
     if mismatch.actual is None or mismatch.signature.anomaly not in (DIFFERENT_ANSWERS, ANSWER_CHANGED):
         return mismatch
@@ -231,7 +212,7 @@ def _unless_rearranged(
         if not path.endswith(ELEMENTS):
             return mismatch
         answers = mismatch.expected, mismatch.actual
-        if not is_rearrangement(*answers, field_of(path), is_ignored, any_row_numbers=any_row_numbers):
+        if not is_rearrangement(*answers, field_of(path), is_ignored):
             return mismatch
     return replace(mismatch, signature=Signature(LIST_REARRANGED, mismatch.signature.error))
 
@@ -253,7 +234,6 @@ def over_time(replies: Replies, earlier: Replies, habits: Habits, volatile: Coll
     actual = replies.answers[0]
     whole = Mismatch(
         signature=_signature(ANSWER_CHANGED, replies, is_gone=not habits.exists(actual)),
-        former_error=_signature(ANSWER_CHANGED, replies, is_gone=paths.isdisjoint(actual.fields)).error,
         replies=replies,
         expected=expected,
         actual=actual,
@@ -263,20 +243,6 @@ def over_time(replies: Replies, earlier: Replies, habits: Habits, volatile: Coll
         since=earlier.position,
     )
     yield from (_unless_rearranged(part, is_ignored) for part in _by_field(whole))
-
-
-def changed_headers(replies: Replies, earlier: Replies, habits: Habits, volatile: Collection[str]) -> list[Mismatch]:
-    """Return the headers that have changed on a node, for a run that only warns of those."""
-    declared = (*habits.declared.ignore, *habits.declared.volatile, *volatile)
-    found = []
-    for before, after in earlier.by_node_with(replies):
-        if before.equals(after) or not any(map(header_at, {**before.fields, **after.fields})):
-            continue
-        headers = differences(before, after, lambda path: is_among(path, declared))
-        headers = {path: text for path, text in headers.items() if header_at(path)}
-        paths = {path: text for path, text in headers.items() if not habits.excuses_header(path, text, before, after)}
-        found += changed_fields(replies, before, after, paths)
-    return found
 
 
 def changed_fields(replies: Replies, before: Answer, after: Answer, paths: Mapping[str, str]) -> list[Mismatch]:
@@ -356,7 +322,6 @@ def fallen_counters(replies: Replies, peaks: Sequence[Peak]) -> Iterator[Mismatc
             signature = _signature(ANSWER_CHANGED, replies, is_gone=is_gone)
             fallen = Mismatch(
                 signature=signature,
-                former_error=signature.error,
                 replies=replies,
                 expected=Answer({peak.path: peak.value}, peak.key, None, peak.time_ns),
                 actual=answer,

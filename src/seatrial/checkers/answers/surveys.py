@@ -17,7 +17,6 @@ from enum import Enum, auto
 from typing import Final
 
 from seatrial.checkers.answers import learning, rules
-from seatrial.checkers.answers.criteria import ANY_ORDER
 from seatrial.checkers.answers.fields import Difference, IsExcused
 from seatrial.checkers.answers.habits import Habits
 from seatrial.checkers.answers.late_effects import LATENESS_NS
@@ -99,12 +98,12 @@ class OpenSurvey:
             learning.from_unused_key(replies, habits)
         self._pairs.queued.add_replies(replies)
         self._count_refusals(replies, habits)
-        if habits.criteria.waits.for_busy_nodes and 0 < self._refusals[question] < ATTEMPTS:
-            return
+        if 0 < self._refusals[question] < ATTEMPTS and not self._pairs.settings.may_lack_evidence:
+            return  # A further attempt follows.
         ending = self._ending_of_dispute(replies, habits)
         if ending is _Ending.EXPIRY and self._longest_ns(question) >= self.entry.patience_ns > 0:
             return  # The mismatch has had all of its time, and an expiry does not mend it.
-        if ANY_ORDER in habits.criteria.withheld_excuses and not self._pairs.objects.has_met_fault(question.key):
+        if not self._pairs.objects.has_met_fault(question.key):
             learning.from_order_on_nodes(replies, habits)
         moving = self._count_changes(self.latest[question], replies) if question in self.latest else set()
         disputes = self._disputes(replies)
@@ -130,8 +129,7 @@ class OpenSurvey:
             return False
         if replies.answers:
             has_served = not self._served_reads[replies.question.read].isdisjoint(replies.errors)
-            is_unexpected = has_served or self.entry.purpose is SurveyKind.CALIBRATION
-            return is_unexpected and habits.criteria.waits.for_busy_nodes
+            return has_served or self.entry.purpose is SurveyKind.CALIBRATION
         return habits.missing is not None or self._pairs.since_last_change(replies.question) is not None
 
     def _count_changes(self, older: Replies, newer: Replies) -> set[str]:
@@ -176,7 +174,7 @@ class OpenSurvey:
     def _may_age(self, replies: Replies) -> bool:
         """Return whether an expiry may change these replies, in a check that must tell that from a recovery."""
         habits, pairs = self._pairs.habits[replies.question.read], self._pairs
-        if not (self.is_check and habits.criteria.compares.expiry_at_same_age):
+        if not self.is_check:
             return False
         return pairs.objects.is_expiring(replies.question.key) if habits.declared.has_key else pairs.listings.may_age()
 
@@ -236,7 +234,7 @@ class OpenSurvey:
         if self._pairs.queued.needs_another_reading(replies):
             return True
         has_stopped_serving = question.key == UNUSED_KEY and not replies.answers and habits.missing is not None
-        may_be_loading = bool(replies.late) or (has_stopped_serving and habits.criteria.waits.for_service)
+        may_be_loading = bool(replies.late) or has_stopped_serving
         return may_be_loading and replies.time_ns - self.entry.time_ns < self.entry.patience_ns
 
     # -- the nodes that fail to answer
@@ -260,46 +258,17 @@ class OpenSurvey:
             has_served=self.served_ns.get(node, -1) >= (0 if is_connected else mismatch.replies.time_ns),
             is_connected=is_connected,
             do_others_answer=bool(mismatch.replies.answers),
-            is_broken=reply.is_broken and self._rules_out_standby(mismatch),
+            is_broken=reply.is_broken and rules.is_broken(mismatch, self._pairs.habits[read]),
         )
         return self._is_excused(error)
 
-    def _rules_out_standby(self, mismatch: Mismatch) -> bool:
-        """Return whether these errors count even if their node answers for no key. Before edition 0.9, none do."""
-        habits = self._pairs.habits[mismatch.question.read]
-        return habits.criteria.compares.failing_nodes and rules.is_broken(mismatch, habits)
-
-    def of_failing_nodes(self, replies: Replies) -> list[Mismatch]:
-        """Return the lasting errors of nodes that respond, but have neither answered nor declined any read."""
-        refusals = ((node, one) for node, one in replies.errors.items() if one.failure is Failure.REFUSED)
-        errors = {node: one for node, one in refusals if one.is_broken and node not in self.served_ns}
-        if not (replies.answers and errors):
-            return []
-        habits, patience_ns = self._pairs.habits[replies.question.read], self.entry.patience_ns
-        broken = (replace(one, errors=errors) for one in self.mismatches(replies) if rules.is_broken(one, habits))
-        return [one for one in broken if self.lasted_ns(one.question, one.signature) >= patience_ns]
-
     def as_reported(self, mismatch: Mismatch) -> Mismatch | None:
-        """Return a mismatch under its final name. A node that declines one read for every key may be a standby.
-
-        Without an edition, so may any node, unless it fails only for its data.
-        """
+        """Return a mismatch under its final name. A node that declines one read for every key may be a standby."""
         read = mismatch.question.read
         habits, serving = self._pairs.habits[read], self._served_reads.get(read, set())
-        if self._pairs.settings.expects_replication:
-            may_be_standby = bool(serving) and serving.isdisjoint(mismatch.errors)
-        else:
-            may_be_standby = bool(mismatch.replies.answers) and not self._fails_only_for_data(mismatch)
-        if mismatch.signature.anomaly != UNREADABLE or not may_be_standby or self._rules_out_standby(mismatch):
+        may_be_standby = bool(serving) and serving.isdisjoint(mismatch.errors)
+        if mismatch.signature.anomaly != UNREADABLE or not may_be_standby or rules.is_broken(mismatch, habits):
             return mismatch
         if habits.excuses_refusal(mismatch.observed):
             return None
         return replace(mismatch, signature=rules.refusal_by_one_node(read))
-
-    def _fails_only_for_data(self, mismatch: Mismatch) -> bool:
-        """Return whether one node both fails at this read without declining it, and still serves it for other keys."""
-        read = mismatch.question.read
-        unused = self.latest.get(Question(read, UNUSED_KEY))
-        stopped = unused.errors if unused and unused.answers else {}
-        serving = self._served_reads.get(read, set()) - stopped.keys()
-        return any(reply.is_broken and node in serving for node, reply in mismatch.errors.items())

@@ -41,7 +41,7 @@ class SeenFields:
         self._have_objects_differed = False
 
     def add(self, answer: Answer, habits: Habits) -> None:
-        if not (habits.criteria.compares.late_data and habits.exists(answer)):
+        if not habits.exists(answer):
             return
         read = habits.declared.name
         self._paths[read].update(answer.fields)

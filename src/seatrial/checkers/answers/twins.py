@@ -158,8 +158,7 @@ class Twins:
     def learn(self) -> None:
         """Note the fields that differ although no fault lies between the objects' changes."""
         for original in self.originals.values():
-            if all(read.criteria.compares.replaces_doubtful_objects for read in self.reads.values()):
-                original.drop_doubtful_twins()
+            original.drop_doubtful_twins()
             first, *others = original.twins
             found = list(self.differences_before_fault(original)) if original.is_reference else []
             for other in others:
@@ -221,10 +220,13 @@ class Twins:
         for operation in sorted(self._skipping):
             text = f"an object with its twin after {operation} had skipped some numbers, as it may after a fault"
             yield not_compared(text, f"{operation}: skipping")
-        for signature, key in self._undecided.items():
-            if signature not in self.established:
-                text = f"not decided: {key} differs from its twin ({signature.error}), perhaps not because of a fault"
-                yield Omission(text, OmissionKind.CHECK, f"twins for {signature.error}")
+        for signature, key in self.undecided().items():
+            text = f"not decided: {key} differs from its twin ({signature.error}), perhaps not because of a fault"
+            yield Omission(text, OmissionKind.CHECK, f"twins for {signature.error}")
+
+    def undecided(self) -> dict[Signature, str]:
+        """Return an object for each kind of difference from twins that no experiment has established."""
+        return {signature: key for signature, key in self._undecided.items() if signature not in self.established}
 
     # -- one original
 
@@ -348,8 +350,9 @@ class Twins:
 
     def _has_known_damage(self, original: Original) -> bool:
         """Return whether a fault has altered what the client wrote to an object, which explains any other outcome."""
-        reads = ((read, habits) for read, habits in self.reads.items() if habits.criteria.compares.written_fields)
-        disputed = ((habits, self._disputed.get(Question(read, original.key), ())) for read, habits in reads)
+        disputed = (
+            (habits, self._disputed.get(Question(read, original.key), ())) for read, habits in self.reads.items()
+        )
         return any(any(map(habits.is_written, paths)) for habits, paths in disputed)
 
     def _impossible_answers(self, original: Original) -> Iterator[TwinDifference]:

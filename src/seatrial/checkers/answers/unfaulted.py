@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from seatrial.checkers.answers import learning
 from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.learning import Ageing, Learner
-from seatrial.checkers.answers.log import UNUSED_KEY, Question
+from seatrial.checkers.answers.log import Question
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import Mismatch, Replies, changed_fields
 
@@ -42,7 +42,7 @@ class Unfaulted:
         """Learn the fields that have changed between two requests in a row."""
         question = replies.question
         earlier = self._pairs.since_last_change(question)
-        is_expiring = habits.criteria.compares.expiry_at_same_age and self._objects.is_expiring(question.key)
+        is_expiring = self._objects.is_expiring(question.key)
         if earlier is None or not (is_expiring or self._objects.is_settled(question.key)):
             return
         if not (habits.declared.has_key or self._listings.is_whole(earlier)):
@@ -74,12 +74,7 @@ class Unfaulted:
         """Learn from the replies about a watched object. Return the ways in which time alone has changed it."""
         question, habits = replies.question, self._habits[replies.question.read]
         earlier = self._pairs.since_last_change(question)
-        if earlier is None:
-            return []
-        if self._objects.has_fault_followed(earlier.position):
-            is_missing_object = question.key == UNUSED_KEY and habits.declared.has_key
-            if is_missing_object and not habits.criteria.compares.server_fields:
-                learning.from_missing_object(replies, earlier, habits)
+        if earlier is None or self._objects.has_fault_followed(earlier.position):
             return []
         if not (habits.declared.has_key or self._pairs.is_unchanged_since(question, earlier.position)):
             return []

@@ -12,12 +12,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.criteria import DECLARES_HABITS, HabitCost
 from seatrial.checkers.answers.experiments import SWEEP_S
-from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.environments.registry import real_environment_for
 from seatrial.harness.faults.episodes import Episode, beyond_budget, plan_of
 from seatrial.harness.faults.generators.rebuilds import DOWN_US
@@ -26,7 +23,6 @@ from seatrial.harness.faults.targets import Target
 from seatrial.harness.operations.operations_workload import NAME, OperationsWorkload
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.draw.cohorts import COHORTS
 from seatrial.harness.trial.runners.dispatch import run_in_environment
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
@@ -37,28 +33,17 @@ RESTARTS: Final = ("terminate", "kill")
 
 
 def watch_s_for(prepared: Prepared) -> float:
-    """Return for how long the experiment watches a system, or 0 if it has none to offer.
-
-    Before edition 0.8, each search waits for slow habits itself, so the user is not kept waiting here.
-    """
+    """Return for how long the experiment watches a system, or 0 if it has none to offer."""
     workload = next((one for one in prepared.workloads if isinstance(one, OperationsWorkload)), None)
-    if (
-        workload is None
-        or not workload.requests.reads
-        or not COHORTS.applies_in(edition := edition_of(prepared.driver))
-    ):
-        return 0
-    if workload.criteria.habit_cost is HabitCost.UNKNOWN:
-        return SWEEP_S
-    return 0 if edition.includes(Edition.V0_8) else DECLARES_HABITS.waits.twin_watch_s_max
+    return SWEEP_S if workload and workload.requests.reads else 0
 
 
 def find_habits(prepared: Prepared, run: RunDirectory, watch_s: float) -> Comparison:
-    """Run the experiment on real processes, under the rules of edition 0.8. Raises CouldNotRun or BadTrial."""
+    """Run the experiment on real processes. Raises CouldNotRun or BadTrial."""
     prepared = Prepared.of(_experiment(prepared))
     (workload,) = prepared.workloads
     assert isinstance(workload, OperationsWorkload)
-    workload.look_for_habits(watch_s)
+    workload.requests.watch_s = watch_s
     with closing(Console(sys.stderr, quiet=True)) as console:
         run_in_environment(prepared, run, console, quiet=True, keep_going=True)
     return workload.log.comparison

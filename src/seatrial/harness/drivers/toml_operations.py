@@ -13,7 +13,6 @@ from functools import partial
 from itertools import count
 from typing import Any, Final
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers.http_fields import header_fields
 from seatrial.harness.cluster.driver_calls import TIMEOUT_STATUSES
 from seatrial.harness.drivers.toml_client import KEY_PLACEHOLDERS, VALUE_PLACEHOLDERS, unknown_placeholders
@@ -106,7 +105,7 @@ def _operation(name: str, entry: OperationTable, system: SystemFile, base: type[
             _require_places(arguments, entry)
         names = tuple(entry.arguments or ())
         template = RequestTemplate(method=method, path=entry.path, json=entry.json, body=entry.body, typed=names)
-        sender = _http_sender(template, system.client or ClientTable(), Edition(system.edition), reads=reads)
+        sender = _http_sender(template, system.client or ClientTable(), reads=reads)
     elif base is not None and issubclass(base, ProgramClient):
         sender = _message_sender(name, reads=reads)
     else:
@@ -146,8 +145,8 @@ def _require_places(arguments: Arguments, entry: OperationTable) -> None:
             raise ValueError(f"argument {name} is optional, but the path needs it; only a query parameter is omitted")
 
 
-def _http_sender(template: RequestTemplate, table: ClientTable, edition: Edition, *, reads: bool) -> Send:
-    absent, responses = dict.fromkeys(template.typed), Responses(table.refused, edition)
+def _http_sender(template: RequestTemplate, table: ClientTable, *, reads: bool) -> Send:
+    absent, responses = dict.fromkeys(template.typed), Responses(table.refused)
 
     async def perform(client: Client, key: str, value: int | dict[str, Json] = 1) -> Json:
         words = absent | value if isinstance(value, dict) else {"value": value, "number": value}
@@ -157,22 +156,28 @@ def _http_sender(template: RequestTemplate, table: ClientTable, edition: Edition
     return perform
 
 
-class Responses:
-    """The meaning of a system's HTTP responses. Before edition 0.8, a change that gets 429 has an unknown outcome."""
+class _StandbyRefusal(Failed):
+    """A response that matches `refused`, whatever its status. `is_declined` recognizes the name of this class."""
 
-    def __init__(self, refused: str, edition: Edition) -> None:
-        self._refused, self._retries_changes = refused, edition.includes(Edition.V0_8)
+
+class Responses:
+    """The meaning of a system's HTTP responses."""
+
+    def __init__(self, refused: str) -> None:
+        self._refused = refused
+
+    def _is_refusal(self, response: Any) -> bool:
+        return bool(self._refused and matches(self._refused, text_of(response)))
 
     def _had_no_effect(self, response: Any) -> bool:
-        is_throttled = self._retries_changes and response.status_code == TOO_MANY_REQUESTS
-        return is_throttled or bool(self._refused and matches(self._refused, text_of(response)))
+        return response.status_code == TOO_MANY_REQUESTS or self._is_refusal(response)
 
     async def served(self, attempt: Callable[[], Awaitable[Any]], *, reads: bool) -> Any:
         """Send a request, and repeat it a few times while the node is busy. Return the last response."""
         for number in count():
             response = await attempt()
             pauses_s = PAUSES_S.get(response.status_code, ())
-            if number >= len(pauses_s) or not (reads or (self._retries_changes and self._had_no_effect(response))):
+            if number >= len(pauses_s) or not (reads or self._had_no_effect(response)):
                 break
             await asyncio.sleep(pauses_s[number])
         return response
@@ -181,7 +186,7 @@ class Responses:
         """Return the answer in a response, or raise the exception that describes its outcome."""
         status, message = response.status_code, f"HTTP {' '.join(text_of(response).split()):.200}"
         if self._had_no_effect(response):
-            raise Failed(message)
+            raise _StandbyRefusal(message) if self._is_refusal(response) else Failed(message)
         if status in TIMEOUT_STATUSES and not reads:  # A read that keeps failing is an unreadable object.
             raise TimeoutError(message)
         if status in ANSWERS and (reads or status not in REJECTIONS):

@@ -10,7 +10,6 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from seatrial.assumptions import Edition
 from seatrial.harness.drivers.toml_operations import Responses
 from seatrial.harness.drivers.toml_schema import ClientTable, OperationTable, RecordingTable, SystemFile
 from seatrial.harness.operations.declaration import operations_of
@@ -42,7 +41,7 @@ def sourced_client(
     else:
         assert file is not None
         assert recording is not None
-        judge = Responses(table.refused, Edition.V0_8)
+        judge = Responses(table.refused)
         new_source = partial(
             HttpSource,
             recording=file,
@@ -67,15 +66,12 @@ def omitted_in(system: SystemFile) -> frozenset[str]:
 
 
 def rules_of(system: SystemFile) -> Rules:
-    entries, is_new = system.sourced_operations, Edition.parse(system.edition).includes(Edition.V0_9)
+    entries = system.sourced_operations
     return Rules(
         objects=(system.recording or RecordingTable("")).objects,
         omitted=omitted_in(system),
         reads=frozenset(name for name, entry in entries.items() if entry.reads),
         changes=frozenset(name for name, entry in entries.items() if entry.reads is False),
-        replays_logins=is_new,
-        replays_deletions=is_new,
-        reads_unused_name=is_new,
     )
 
 
@@ -87,9 +83,6 @@ def _settings_of(entry: OperationTable) -> dict[str, Any]:
 
 
 def _errors(system: SystemFile, base: type[Client] | None) -> Iterator[str]:
-    if not Edition.parse(system.edition).includes(Edition.V0_8):
-        setting = "[client] protocol" if system.speaks_resp else "[recording]"
-        yield f"{setting} requires edition 0.8 or later; write {Edition.newest().line} above the first table"
     if any(one.name == READ for one in operations_of(base)):
         yield f"[operations] the name {READ!r} is taken by the read of a recording or of RESP; rename your operation"
     for name, entry in system.sourced_operations.items():
@@ -98,11 +91,8 @@ def _errors(system: SystemFile, base: type[Client] | None) -> Iterator[str]:
             yield f"[operations] {name} cannot have reads"
         if entry.omit and name == READ:
             yield f"[operations] {name} cannot have omit"
-    if system.recording and system.recording.secrets:
-        if system.speaks_resp:
-            yield "[recording] omit secrets, and set password under [client]"
-        elif not Edition.parse(system.edition).includes(Edition.V0_9):
-            yield '[recording] secrets requires edition = "0.9"'
+    if system.recording and system.recording.secrets and system.speaks_resp:
+        yield "[recording] omit secrets, and set password under [client]"
     objects = system.recording.objects if system.recording else ()
     if system.speaks_resp:
         yield from ["[recording] omit object, because a RESP server names its keys itself"] if objects else ()

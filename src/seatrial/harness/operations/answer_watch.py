@@ -6,7 +6,7 @@ Invariant: every method may be cancelled, and the log then shows how far it got.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain, compress
@@ -68,7 +68,6 @@ class AnswerWatch:
         self._request_s = request_s
         self._rng = Rng(0)
         self._now = asyncio.get_running_loop().time
-        self._waits = log.settings.criteria.waits
         self._sender = ChangeSender(log, partial(new_client, request_s))
         self._discarded: set[str] = set()
 
@@ -80,7 +79,7 @@ class AnswerWatch:
         changes = [change for change in requests.changes if change.name in used] or requests.changes
         await self._survey(SurveyKind.UNTOUCHED, [], UNTOUCHED_S)
         first = changes[:1]
-        if self._waits.for_service and first and requests.reads:
+        if first and requests.reads:
             await self._await_service(first)
         if self._settings.has_cohort and (creators := await self._creators_among(changes)):
             requests.choice.creators, first = creators, creators[:1]
@@ -128,7 +127,7 @@ class AnswerWatch:
     def _may_show_changes_late(self) -> bool:
         """Return whether the run must look for that. A fault could otherwise destroy data that no read has shown."""
         is_undeclared = not all(read.settles_within for read in self._requests.reads)
-        return self._settings.criteria.compares.late_data and is_undeclared and not self._requests.skips_late_data
+        return is_undeclared and not self._requests.skips_late_data
 
     async def _send(self, requests: Iterable[Request]) -> None:
         """Send these requests one at a time, each to the first node that accepts it."""
@@ -178,14 +177,10 @@ class AnswerWatch:
             async with asyncio.timeout(ROUND_S_MAX):
                 await self._send(requests.request(resets[-1], key, self._rng) for key in old)
 
-    async def settle(self) -> None:
-        """Let the last changes show, unless the next survey waits for each read itself."""
-        if not (self._waits.for_late_reads and self._settings.has_cohort):
-            await asyncio.sleep(SETTLE_S)
-
     async def take_baseline(self, keys: Sequence[str]) -> None:
         """Read these retired keys once, so that the next check has answers to compare with. The load may go on."""
-        await self.settle()
+        if not self._settings.has_cohort:  # The load's last requests may still be in flight.
+            await asyncio.sleep(SETTLE_S)
         await self._survey(SurveyKind.BASELINE, keys)
 
     # -- experiments
@@ -194,12 +189,7 @@ class AnswerWatch:
         """Read these objects at once, even if their last changes need not show yet."""
         await self._survey(SurveyKind.BASELINE, keys, settles=False)
 
-    async def perform(
-        self,
-        plan: Iterable[actions.Action],
-        sender: ChangeSender,
-        other_work: Callable[[], Awaitable[None]] | None = None,
-    ) -> None:
+    async def perform(self, plan: Iterable[actions.Action], sender: ChangeSender) -> None:
         """Perform each action of a plan before asking for the next."""
         for action in plan:
             match action:
@@ -223,8 +213,6 @@ class AnswerWatch:
                     await self._watch(action)
                 case actions.Pause(seconds):
                     await self._log.pause(seconds)
-                case actions.OtherWork() if other_work:
-                    await other_work()
                 case TwinsEnded():
                     self._log.add(action)
                     self._log.flush()
@@ -234,8 +222,6 @@ class AnswerWatch:
 
         async def change_and_read(changes: dict[str, Sequence[PlannedChange]]) -> None:
             await asyncio.wait_for(sender.send(list(changes.values()), WIDTH), experiment.sending_s_max)
-            if self._settings.has_cohort:  # Any other trial may read an object as soon as it has been changed.
-                await self.settle()
             await self._survey(SurveyKind.UNFAULTED, list(changes), AGREEMENT_S)
 
         twins = experiment.twins
@@ -283,15 +269,13 @@ class AnswerWatch:
             if timed_out := await self._ask(questions, request_s):
                 slow |= timed_out
                 request_s = max(request_s, min(2 * request_s, patience_s))
-            if self._waits.for_busy_nodes:
-                await self._repeat_refused(closing, request_s)
+            await self._repeat_refused(closing, request_s)
             rounds += 1
             questions, waited_s = self.planner.pending(), self._now() - began
             if is_second_look := rounds > 1 and not questions:
                 questions, second_look = second_look, []
             is_overdue = waited_s > SURVEY_PATIENCES_MAX * patience_s and rounds > 1
             if is_overdue or not questions:
-                await self._repeat_refused(closing, request_s)
                 break
             # Once the watched questions are settled, the others have had the same time, and are all asked again.
             watched = list(filter(set(questions).__contains__, watched)) if watched else questions[:WATCHED_MAX]

@@ -74,18 +74,12 @@ class Member:
 class Cohort:
     """The objects of one run. `objects` and `sequences` are those of its trial.
 
-    Without either, the cohort is small, and sends nothing that a system without an edition might not expect.
-    If it `must_decide_expiries`, the changes of a drawn object that may expire never overlap.
+    Without either, the cohort is small, and accompanies the load of an ordinary trial.
+    The changes of a drawn object that may expire never overlap.
     """
 
     def __init__(
-        self,
-        requests: OperationRequests,
-        rng: Rng,
-        objects: int | None,
-        sequences: Sequence[ChangeSequence],
-        *,
-        must_decide_expiries: bool = False,
+        self, requests: OperationRequests, rng: Rng, objects: int | None, sequences: Sequence[ChangeSequence]
     ) -> None:
         self.is_small = not (objects or sequences)
         self.episode = 0
@@ -95,7 +89,6 @@ class Cohort:
         self._changes = requests.changes_by_name
         self._avoided = [uses_of(sequence.changes) for sequence in requests.avoided]
         self._rng = rng
-        self._must_decide_expiries = must_decide_expiries
         self._objects = FEW_OBJECTS if self.is_small else objects or 0
         # The objects that may be replaced, with the episode at which each retires. The calibration's come first.
         self._replaceable = dict.fromkeys(requests.keys[len(sequences) :] if objects else (), math.inf)
@@ -215,7 +208,7 @@ class Cohort:
     def _stays_imitable(self, member: Member, batch: Sequence[Step]) -> bool:
         """Return false if the object would need a twin for its expiry, but have changes in an unknown order."""
         overlaps = member.has_overlapped or len(batch) > 1
-        if self._must_decide_expiries and any(self._changes[step.operation].expires for step in batch):
+        if any(self._changes[step.operation].expires for step in batch):
             member.may_overlap = member.has_overlapped
             return not overlaps
         member.has_overlapped = overlaps

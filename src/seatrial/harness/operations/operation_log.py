@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.criteria import LEARNS_HABITS, Criteria
 from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.http_fields import is_queued
 from seatrial.checkers.answers.log import (
@@ -61,7 +60,7 @@ class OperationLog:
         store: Writes the entries so far to the run directory.
     """
 
-    def __init__(self, operations: Iterable[Operation], criteria: Criteria = LEARNS_HABITS) -> None:
+    def __init__(self, operations: Iterable[Operation]) -> None:
         self._declared = {one.f: one.declaration for one in operations}
         self._counters = list(dict.fromkeys(path for one in self._declared.values() for path in one.grows))
         self._peaks: dict[tuple[str, str], int] = {}  # by key and path
@@ -69,7 +68,7 @@ class OperationLog:
         self._began_s: float | None = None
         self._ranks: dict[str, tuple[bool, bool]] = {}  # of the outcomes
         self.entries: list[Entry] = []
-        self.settings = RunSettings(declared={one.name: one for one in self._declared.values()}, criteria=criteria)
+        self.settings = RunSettings(declared={one.name: one for one in self._declared.values()})
         self.comparison = Comparison(self.settings)
         self.timed_out: dict[tuple[str, int | None], Request] = {}
         self.outcomes: dict[str, Completion] = {}
@@ -127,8 +126,6 @@ class OperationLog:
 
     def responded(self, key: str, step: Step, completion: Completion, *, is_concurrent: bool = False) -> None:
         """Log the end of a change, so that a twin can repeat it."""
-        if not self.settings.logs_responses:
-            return
         outcome, error = outcome_of(completion), completion.error or ""
         self.add(Responded(key, step, self.now_ns(), outcome, completion.value, error, completion.node, is_concurrent))
 

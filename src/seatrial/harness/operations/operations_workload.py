@@ -9,15 +9,6 @@ from typing import Any, Final
 
 import httpx
 
-from seatrial.assumptions import Edition
-from seatrial.checkers.answers.criteria import (
-    COMPARES_HEADERS,
-    DECLARES_HABITS,
-    LEARNS_HABITS,
-    NAMED_SYSTEM,
-    Criteria,
-    HabitCost,
-)
 from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.answers.sequences import ChangeSequence, only_one_of
 from seatrial.checkers.base import Checker
@@ -41,28 +32,6 @@ from seatrial.harness.workloads.user_workload import prepared
 from seatrial.history import OpType
 
 NAME: Final = "operations"
-_NAMED_SYSTEMS: Final = (  # the modules of their drivers and clients
-    "seatrial.systems.",
-    "seatrial.harness.drivers.etcd",
-    "seatrial.harness.drivers.own_server",
-    "seatrial.harness.operations.etcd.",
-)
-
-
-def criteria_of(driver: object, edition: Edition, kind: type | None) -> Criteria:
-    """Return the criteria by which a run compares the answers of this client class.
-
-    A named system's edition speaks neither for a user's own client, nor for the operations of edition 0.6.
-    """
-    if kind is None or not edition.includes(Edition.V0_8):
-        return LEARNS_HABITS
-    if kind.__module__.startswith(_NAMED_SYSTEMS):
-        is_of_base_edition = kind is getattr(type(driver), "clients", {}).get(NAME)
-        return LEARNS_HABITS if is_of_base_edition else NAMED_SYSTEM
-    driver_class = type(driver).__mro__[1] if getattr(driver, "is_user_build", False) else type(driver)
-    if driver_class.__module__.startswith(_NAMED_SYSTEMS):
-        return LEARNS_HABITS
-    return COMPARES_HEADERS if edition.includes(Edition.V0_9) else DECLARES_HABITS
 
 
 @dataclass(eq=False, kw_only=True)
@@ -77,7 +46,6 @@ class OperationsWorkload:
     rate: float = 40.0
     creates_schema: bool = True
     name: str = NAME
-    criteria: Criteria = LEARNS_HABITS
 
     def __post_init__(self) -> None:
         source = None
@@ -85,7 +53,7 @@ class OperationsWorkload:
             source = self.kind.new_source()
             self.kind = type(self.kind.__name__, (self.kind,), {"__module__": self.kind.__module__, "source": source})
         self.requests = OperationRequests(operations_of(self.kind), source)
-        self.log = OperationLog(self.requests.operations.values(), self.criteria)
+        self.log = OperationLog(self.requests.operations.values())
         self.resolver = Resolver(self.requests.operations.values())
         self.watch: AnswerWatch | None = None
         self.objects: int | None = None
@@ -100,14 +68,6 @@ class OperationsWorkload:
         check_sequences(sequences, self.requests)
         self.requests.skips_waits = skips_waits
         self.requests.is_silent = self.log.settings.has_cohort = self.log.settings.is_alone = True
-
-    def look_for_habits(self, watch_s: float) -> None:
-        """Watch the first objects of the cohort for this long, and compare them at least as edition 0.8 does."""
-        if self.criteria.habit_cost is not HabitCost.UNKNOWN:
-            self.criteria = DECLARES_HABITS
-        self.requests.watch_s = watch_s
-        self.log = OperationLog(self.requests.operations.values(), self.criteria)
-        self.use_cohort(self.objects, self.sequences)
 
     def load_source(self) -> None:
         """Read the recording, unless the trial sends only its sequences. Raises ValueError."""

@@ -7,12 +7,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, Literal, TypeVar
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.base import Checker
 from seatrial.checkers.txn.levels import canonical
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
 from seatrial.harness.operations.declaration import operations_of
-from seatrial.harness.operations.operations_workload import OperationsWorkload, criteria_of
+from seatrial.harness.operations.operations_workload import OperationsWorkload
 from seatrial.harness.workloads import gossip
 from seatrial.harness.workloads.bad_answers import TolerantWorkload
 from seatrial.harness.workloads.bank import Bank
@@ -159,7 +158,6 @@ class Settings:
         client: The value of `--client`, which takes precedence over `clients`.
         clients: The client classes that come with the system under test, by workload name.
         driver: The system's driver, which supplies the commands of a test template.
-        edition: That driver's edition.
         open_http: A function that opens an HTTP client, in place of httpx's.
     """
 
@@ -170,7 +168,7 @@ class Settings:
     client: str | None = None
     clients: Clients = field(default_factory=dict)
     driver: object = None
-    edition: Edition = Edition.BASE
+    edition: object = None
     open_http: Callable[[], Any] | None = None
 
     def client_of(self, name: str) -> type[Client] | None:
@@ -233,7 +231,6 @@ def create(name: str | Script, settings: Settings, **arguments: Any) -> Workload
         chosen |= {"kind": settings.client_of(str(name)), "threads": not settings.simulated}
     if row.make is OperationsWorkload:
         chosen["kind"] = settings.operations_client()
-        chosen["criteria"] = criteria_of(settings.driver, settings.edition, chosen["kind"])
     if row.make is TemplateWorkload:
         chosen["driver"] = settings.driver
     workload: Workload = row.make(**chosen | arguments)

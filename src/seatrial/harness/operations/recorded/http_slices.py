@@ -50,7 +50,6 @@ SLOW: Final = f"took over {SLOW_MS // 1000} s"
 WAITING: Final = "wait for a change"
 TOO_EARLY: Final = "read an object before its first replayed change"
 NAMED_BY_SERVER: Final = "delete an object whose id the server may give to another"
-DELETING: Final = 'delete an object, which needs edition = "0.9"'
 FAILED: Final = "failed, or were redirected or not authorized"
 _HOST: Final = re.compile(r"[a-z]:\\?/\\?/|(?:localhost|\d\.\d{1,3}\.\d{1,3}\.\d{1,3}|\.[a-z]{2,}|\]):\d{2,5}\b", re.I)
 _WAITS: Final = re.compile(r"\b(?:wait|watch|long-?poll)\b", re.IGNORECASE)  # in the query of a read
@@ -68,18 +67,13 @@ class Rules:
     Attributes:
         objects: The paths of objects, each of which ends in {key}.
         reads, changes: The kinds of request that are not what their method suggests.
-        replays_logins: Whether a step repeats the login that issued its credentials.
-        replays_deletions: Whether a slice ends with the deletion of its object, if the client has named that.
-        reads_unused_name: Whether a read may be sent for a name that no change has, to see how a missing object looks.
     """
 
     objects: tuple[str, ...]
     omitted: frozenset[str] = frozenset()
     reads: frozenset[str] = frozenset()
     changes: frozenset[str] = frozenset()
-    replays_logins: bool = False
-    replays_deletions: bool = False
-    reads_unused_name: bool = False
+    replays_logins: bool = True
 
     def is_read(self, kind: str) -> bool:
         return kind in self.reads or (kind.partition(" ")[0] in READ_METHODS and kind not in self.changes)
@@ -192,7 +186,7 @@ def _lives(
     for row in rows:
         segments = tuple(segments_of(row.path))
         if (named := _object_in(segments, prefixes)) is None:
-            if row.opens_session and rules.replays_logins:
+            if row.opens_session:
                 understanding.altered.update(row.altered)
             else:
                 understanding.omitted[NO_OBJECT] += 1
@@ -450,14 +444,14 @@ def _replayed(steps: Sequence[_Step], rules: Rules, found: Understanding, logins
             arguments["returns"] = step.returns
         if (login := logins.of(row)) and login["operation"] not in found.logins:
             found.logins[login["operation"]] = convert(login, Login).secrets()
-        if login and rules.replays_logins:
+        if login:
             arguments["login"] = login
         found.altered.update(_alterations(row, has_login="login" in arguments))
         call = Call(kind, arguments)
         deletes = row.method == "DELETE" and step.fixed[-1:] == (KEY,) and not step.shape
         if deletes:
             found.deletions.setdefault(kind, arguments)
-        if deletes and (reason := _objection_to_deletion(step, rules, has_change=has_change)):
+        if deletes and (reason := _objection_to_deletion(step, has_change=has_change)):
             found.omitted[reason] += 1
         elif is_read and not has_change:
             found.omitted[TOO_EARLY] += 1
@@ -469,11 +463,9 @@ def _replayed(steps: Sequence[_Step], rules: Rules, found: Understanding, logins
             yield Recorded(call, is_read, needs, returns, deletes and accepted, step.line, accepted, _variant_of(row))
 
 
-def _objection_to_deletion(step: _Step, rules: Rules, *, has_change: bool) -> str | None:
+def _objection_to_deletion(step: _Step, *, has_change: bool) -> str | None:
     if KEY not in step.path.partition("?")[0]:
         return NAMED_BY_SERVER
-    if not rules.replays_deletions:
-        return DELETING
     return None if has_change else NO_OBJECT
 
 

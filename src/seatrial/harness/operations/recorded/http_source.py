@@ -212,8 +212,6 @@ class HttpSource(Source):
 
     async def _body_of_missing(self, client: Client, call: Call) -> str | None:
         """Return a read's answer for a missing object. If that is an empty list, one cannot show a queued creation."""
-        if not self._rules.reads_unused_name:
-            return None
         arguments = msgspec.convert(call.arguments, _Arguments)
         try:
             request = self._request_of(call, arguments, UNUSED_KEY)

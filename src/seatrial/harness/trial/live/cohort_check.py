@@ -49,11 +49,9 @@ class CohortCheck:
         assert workload.watch is not None
         self._watch, self._requests, self._log = workload.watch, workload.requests, workload.log
         self._planner = workload.watch.planner
-        self._compares = workload.criteria.compares
         self._rng = rng
         self._timeout = timeout
-        drawing = self._requests, rng.child("cohort"), workload.objects, workload.sequences
-        self.cohort = Cohort(*drawing, must_decide_expiries=self._compares.expiry_at_same_age)
+        self.cohort = Cohort(self._requests, rng.child("cohort"), workload.objects, workload.sequences)
         new_client = partial(workload.client, endpoints, 0, rng)
         self._sender = partial(CohortSender, self.cohort, self._requests, self._log, new_client, recorder)
         self._experiments = Experiments(
@@ -104,7 +102,7 @@ class CohortCheck:
     def _needs_quiet_episode(self) -> bool:
         """Return whether no drawn change may race. Once one is in doubt, a total of all objects cannot be compared."""
         has_keyless_read = not all(read.has_key for read in self._requests.reads)
-        return self._episodes == 1 and has_keyless_read and self._compares.keyless_reads
+        return self._episodes == 1 and has_keyless_read
 
     def on_fault(self, event: FaultEvent) -> None:
         if event.type == "heal":  # A response that the fault has cut off is not worth its timeout.
@@ -141,8 +139,8 @@ class CohortCheck:
             return
         if self.cohort.is_small:
             await self._read_with_load(FINAL_KEYS if is_final else OLD_KEYS)
-        elif self._is_unread:
-            await self._check([*self.cohort.keys, *self._expiring_keys()])
+        elif self._is_unread:  # What has changed in one fault must not hide a later loss of a retired object.
+            await self._check([*self.cohort.keys, *self._planner.keys_awaiting_twins()])
         self._is_unread = False
         self._note_health(is_healthy=True)
         self._retire()
@@ -173,10 +171,6 @@ class CohortCheck:
         """Return the faults to repeat, except those of an upgrade. Repeating that would do nothing."""
         return [one for one in self._experiments.faults_to_repeat() if one.episode + 1 not in self._upgrades]
 
-    def _expiring_keys(self) -> list[str]:
-        """Return the retired objects that await a twin. What has changed in one fault must not hide a later loss."""
-        return self._planner.keys_awaiting_twins() if self._compares.expiry_at_same_age else []
-
     async def _make_last_changes(self) -> None:
         if not self._episodes:
             self.cohort.grow()
@@ -200,7 +194,7 @@ class CohortCheck:
 
     async def _change(self, *, precedes_fault: bool) -> None:
         sender = self._sender(Timing.BEFORE, queue=None if self.cohort.is_small else self._queue)
-        needs_stand_ins = precedes_fault and self._compares.replaces_doubtful_objects and not self.cohort.is_small
+        needs_stand_ins = precedes_fault and not self.cohort.is_small
         for members in (partial(self.cohort.due, Timing.BEFORE), self.cohort.keyless_changes):
             await sender.send(members())
             if needs_stand_ins:
@@ -211,11 +205,10 @@ class CohortCheck:
 
     async def _read_changed(self) -> None:
         """Check the objects before the fault, which could repair a replica, or do damage that seems normal."""
-        await self._watch.settle()
         unread = [key for key in self.cohort.keys if key in self._queue.unchecked or self._planner.is_unread(key)]
         self._queue.unchecked.clear()
         await self._check(unread)
-        if expiring := self._expiring_keys():  # They may have been loading when they were last read.
+        if expiring := self._planner.keys_awaiting_twins():  # They may have been loading when they were last read.
             await self._perform([Read(SurveyKind.BASELINE, expiring)])
         if watch_s := self._watch_s:
             self._watch_s = 0
@@ -224,18 +217,15 @@ class CohortCheck:
 
     async def _check(self, keys: Sequence[str]) -> None:
         """Read these objects. Compare those that have not failed with twins, where only that can show damage."""
-        compare = partial(self._compare_with_twins, set(keys))
-        overlaps = self._log.settings.criteria.waits.overlaps_experiments
-        await self._perform(self._experiments.check(keys, has_other_work=overlaps), other_work=compare)
+        await self._perform(self._experiments.check(keys))
         while moved := [key for key in self._planner.keys_moved_in_lists() if key not in self._moved]:
             self._moved.update(moved)
             await self._perform(self._experiments.check(moved))
-        await compare()
+        await self._compare_with_twins(set(keys))
 
-    async def _compare_with_twins(self, remaining: set[str]) -> None:
-        """Take the objects that are known to be sound out of `remaining`, and compare those."""
-        sound = remaining.difference(self._planner.undecided_keys()) - self._planner.failed_keys()
-        remaining -= sound
+    async def _compare_with_twins(self, keys: set[str]) -> None:
+        """Compare those of these objects that are known to be sound."""
+        sound = keys.difference(self._planner.undecided_keys()) - self._planner.failed_keys()
         members = [member for member in self.cohort.members if member.key in sound]
         scripted = [member.key for member in members if not member.is_drawn]
         plan = self._experiments.comparison(scripted, [member.key for member in members if member.is_drawn])
@@ -284,7 +274,7 @@ class CohortCheck:
         elif requests.withholds_keyless:
             requests.retire_keys()
             await self._watch.take_baseline(self._keys_after_keyless_changes())
-        elif self._log.settings.expects_replication:
+        else:
             await self._watch.take_baseline(self.cohort.keys)
 
     def _keys_after_keyless_changes(self) -> list[str]:
@@ -306,7 +296,7 @@ class CohortCheck:
         keys = [
             *reversed(list(islice(known, old_keys))),
             *self.cohort.keys,
-            *self._expiring_keys(),
+            *self._planner.keys_awaiting_twins(),
             *sample(new, min(len(new), max(NEW_KEYS_MAX, old_keys))),
             *sample(old, min(len(old), old_keys)),
         ]

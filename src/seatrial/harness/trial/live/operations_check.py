@@ -15,12 +15,11 @@ from functools import partial
 from typing import Final
 
 from seatrial.checkers.answers.log import Repetition
-from seatrial.checkers.operations import ENDLESS_S, REPLICATION, OperationsRecord
+from seatrial.checkers.operations import ENDLESS_S, POLICY, OperationsRecord
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import NoAnswer
-from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.faults.network import Latency
 from seatrial.harness.faults.operations import UNANSWERED, has_timed_out
 from seatrial.harness.faults.plan import SECOND_US, FaultPlan, PlannedFault
@@ -79,7 +78,6 @@ class OperationsCheck:
         self._unanswered: dict[str, int] = {}  # by maintenance operation: the last node on which it timed out
         self._repetitions: list[Repetition] = []
         if self._workload is not None:
-            self._workload.log.settings.expects_replication = REPLICATION.applies_in(edition_of(cluster.driver))
             self._workload.log.settings.is_alone &= len(workloads) == 1
 
     def store_differences(self, sink: Callable[[OperationsRecord], None] | None) -> None:
@@ -109,12 +107,12 @@ class OperationsCheck:
             return
         with self._recording():
             absence_s = self._absence_s(first) if first else 0
-            await self._cohort.prepare_episode(absence_s, slows_links=first is not None and self._slows_links(first))
+            await self._cohort.prepare_episode(absence_s, slows_links=first is not None and _slows_links(first))
 
     async def prepare_plan(self, plan: FaultPlan) -> None:
         """Treat a plan without episodes as one episode, if it begins with slow links."""
         first = min(plan.faults, key=lambda fault: fault.at_us, default=None)
-        if first and self._slows_links(first) and not plan.episodes():
+        if first and _slows_links(first) and not plan.episodes():
             await self.prepare_episode(first)
 
     async def episodes_to_repeat(self) -> list[int]:
@@ -123,11 +121,6 @@ class OperationsCheck:
             return []
         with self._recording():
             return await self._cohort.episodes_to_repeat()
-
-    def _slows_links(self, fault: PlannedFault) -> bool:
-        """Return whether objects are changed through the targets of this fault, which needs edition 0.8."""
-        is_new = self._workload is not None and self._workload.criteria.compares.slow_links
-        return is_new and issubclass(by_name(fault.kind), Latency)
 
     def _absence_s(self, fault: PlannedFault) -> float:
         """Return for how long a fault keeps some nodes away while the others can serve."""
@@ -168,6 +161,7 @@ class OperationsCheck:
             survives=tuple(self._cluster.driver.survives_on_all_nodes),
             allows_slow_operations=bool(self._cluster.driver.allows_slow_operations),
             advice=self._advice,
+            policy=POLICY,
         )
         if self._workload is None:
             return record
@@ -177,10 +171,8 @@ class OperationsCheck:
             declared=tuple(log.settings.declared.values()),
             log=tuple(log.entries),
             origin_ns=self._collected.recorder.now_ns() - log.now_ns(),
-            expects_replication=log.settings.expects_replication,
             has_cohort=log.settings.has_cohort,
             is_alone=log.settings.is_alone,
-            policy=self._workload.criteria.policy,
             script=self._workload.script,
             replayed=source.replayed() if (source := self._workload.requests.source) else (),
         )
@@ -264,3 +256,8 @@ class OperationsCheck:
         finally:
             await client.close()
         return Ending.REFUSED
+
+
+def _slows_links(fault: PlannedFault) -> bool:
+    """Return whether objects are changed through the targets of this fault."""
+    return issubclass(by_name(fault.kind), Latency)
