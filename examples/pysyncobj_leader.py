@@ -1,4 +1,4 @@
-"""Another name for the driver in `pysyncobj_dict.py`. Trial files of earlier releases refer to it.
+"""Another name for the driver in `pysyncobj_dict.py`. Stored trials refer to it.
 
 seatrial run --system pysyncobj_leader.py:Led --faults kill:leader
 """
@@ -10,5 +10,3 @@ __all__ = ["Led", "Registers"]
 
 class Led(Dict):
     """A replicated dict of the Python library PySyncObj."""
-
-    edition = "0.7"

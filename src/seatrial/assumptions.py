@@ -6,6 +6,7 @@ A check of a later edition than the system's sends no request and fails nothing.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Collection
 from dataclasses import KW_ONLY, dataclass
 from enum import StrEnum
@@ -107,6 +108,11 @@ class Check:
 
     def objection(self) -> str:
         return self.obstacle()
+
+
+def how_to_set(key: str, value: str) -> str:
+    """Return the advice to set a key, with or without a system file. `value` is written as in TOML."""
+    return f"set {key} = {value}, or pass --option {shlex.quote(f'{key}={value}')}"
 
 
 def given_by(statement: str) -> Assumption:

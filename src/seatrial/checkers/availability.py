@@ -23,7 +23,7 @@ from itertools import accumulate, chain, pairwise
 from operator import sub
 from typing import Final, NamedTuple
 
-from seatrial.assumptions import Check, Edition, given_by
+from seatrial.assumptions import Check, given_by
 from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ, Access, access_of
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
@@ -106,7 +106,7 @@ class Availability:
 
     def checks(self, evidence: Evidence) -> list[Check]:
         assumption = given_by("no outage may exceed --unavailability-max, if that is given")
-        return [Check("the length of outages", assumption, edition=Edition.BASE)]
+        return [Check("the length of outages", assumption)]
 
     def check(self, evidence: Evidence) -> Verdict:
         end_ns = evidence.duration_ns or max((op.time_ns for op in evidence.history), default=0)

@@ -17,7 +17,7 @@ from itertools import pairwise, takewhile
 from operator import attrgetter
 from typing import Final
 
-from seatrial.assumptions import Check, Edition, given_by
+from seatrial.assumptions import Check, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.findings import Findings
@@ -42,7 +42,7 @@ class CatchUp:
 
     def checks(self, evidence: Evidence) -> list[Check]:
         assumption = given_by("every replica that reports its state follows the others")
-        return [Check("the progress of replicas", assumption, edition=Edition.BASE)]
+        return [Check("the progress of replicas", assumption)]
 
     def check(self, evidence: Evidence) -> Verdict:
         healed_ns = max([evidence.duration_ns, *(fault.time_ns for fault in evidence.faults if fault.type != "skip")])

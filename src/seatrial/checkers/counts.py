@@ -36,9 +36,9 @@ class CountKind(StrEnum):
     ANSWERS_RECALLED = "answers-recalled"  # objects that were compared across a restart, by declared read
     OBJECTS_RECALLED = "objects-recalled"  # changed objects that were compared across any fault
     OBJECTS_ACROSS = "objects-across"  # those objects, by the kind of the fault
-    READS_COMPARED = "reads-compared"  # objects that were compared across any fault under edition 0.8, by declared read
+    READS_COMPARED = "reads-compared"  # objects that were compared across any fault, by declared read
     STEPS_ACCEPTED = "steps-accepted"  # replays of a recorded step that were accepted, by its operation and line
-    STEPS_REFUSED = "steps-refused"  # objects that refused a never accepted step under edition 0.9, likewise
+    STEPS_REFUSED = "steps-refused"  # objects that refused a never accepted step, likewise
     # The following kinds are the evidence of the checklist. An outage stops a minority of the nodes, or cuts it off.
     WRITES = "writes"  # acknowledged writes and declared changes
     WRITES_AFTER_FAULTS = "writes-after-faults"  # those that began after the last fault had ended

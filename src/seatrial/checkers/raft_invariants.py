@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from seatrial.assumptions import Assumption, Check, Edition, given_by
+from seatrial.assumptions import Assumption, Check, given_by, how_to_set
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.findings import Findings
@@ -42,14 +42,10 @@ class RaftInvariants:
 
     def checks(self, evidence: Evidence) -> list[Check]:
         assumption = given_by("the terms and indexes of a status mean what they do in Raft")
-        checks = [Check("Raft's invariants", assumption, edition=Edition.BASE)]
+        checks = [Check("Raft's invariants", assumption)]
         samples = _answered(evidence)
         if any(sample.term is not None for sample in samples) and len({sample.node for sample in samples}) > 1:
-            checks.append(
-                Check(
-                    "one leader per term", self._one_leader(evidence), ["two-leaders-in-one-term"], edition=Edition.BASE
-                )
-            )
+            checks.append(Check("one leader per term", self._one_leader(evidence), ["two-leaders-in-one-term"]))
         return checks
 
     def _one_leader(self, evidence: Evidence) -> Assumption:
@@ -62,7 +58,7 @@ class RaftInvariants:
         return Assumption(
             statement=statement,
             otherwise="a protocol such as Paxos allows several",
-            advice="if yours does not, set leaders_share_terms = false",
+            advice=f"if yours does not, {how_to_set('leaders_share_terms', 'false')}",
             declared=True if self.atomic or self.leaders_share_terms is not None else None,
             observed=is_observed,
         )

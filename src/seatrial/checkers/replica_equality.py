@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from seatrial.assumptions import Check, Edition, given_by
+from seatrial.assumptions import Check, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.findings import LISTED_MAX, Findings
@@ -32,7 +32,7 @@ class ReplicaEquality:
 
     def checks(self, evidence: Evidence) -> list[Check]:
         assumption = given_by("replicas at the same applied index have the same digest")
-        return [Check("the equality of replicas", assumption, edition=Edition.BASE)]
+        return [Check("the equality of replicas", assumption)]
 
     def check(self, evidence: Evidence) -> Verdict:
         if not evidence.statuses:

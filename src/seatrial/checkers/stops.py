@@ -26,7 +26,7 @@ class StopKind(StrEnum):
     BAD_EXTENSION = "bad-extension"  # The user's client or driver has an error, or blocks the harness.
     HARNESS_FAILED = "harness-failed"
     RECORDS_MISSING = "records-missing"
-    UNSPECIFIED = "unspecified"  # Releases before 0.7.0 stored only the text.
+    UNSPECIFIED = "unspecified"  # The stored record has only the text.
 
 
 class Stop(msgspec.Struct, frozen=True):
@@ -38,5 +38,5 @@ class Stop(msgspec.Struct, frozen=True):
 
 
 def unspecified(texts: Iterable[str]) -> list[Stop]:
-    """Return the stops of a record from a release before 0.7.0."""
+    """Return the stops of a stored record that has only their texts."""
     return [Stop(StopKind.UNSPECIFIED, text) for text in texts]

@@ -17,7 +17,6 @@ from itertools import permutations
 from pathlib import Path
 from typing import Any, Literal, Protocol, TypeAlias, TypeVar
 
-from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.connectivity import Cuts, Link, connected_majority, links_between_groups
 from seatrial.harness.cluster.consensus import Consensus
 from seatrial.harness.cluster.cues import Cues
@@ -106,10 +105,6 @@ class Cluster(NodeGroup):
     on_older_build: frozenset[int] = frozenset()  # the nodes that start on the build of --upgrade-from
     probe_write: Write | None = None  # It finds the leader if the nodes do not report one.
 
-    def __init_subclass__(cls, **settings: Any) -> None:
-        super().__init_subclass__(**settings)
-        sync_renamed_methods(cls, {"lacks": "unsupported_reason"})
-
     def __init__(self) -> None:
         self._links: LinkControl | None = None
         self.survival = Survival(self)
@@ -144,8 +139,6 @@ class Cluster(NodeGroup):
             lack = filters_lack(self.driver, has_namespaces=self.has_packets, has_engine=self.has_engine)
             return None if self.driver.test_hooks else lack
         return self.machines.unsupported_reason(need)
-
-    lacks = unsupported_reason  # its name in older releases
 
     # -- unexpected exits
 

@@ -14,7 +14,6 @@ from typing import Any
 import httpx
 
 from seatrial.harness.cluster.driver import Driver, NoAnswer, Status
-from seatrial.harness.cluster.driver_edition import is_witness
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.status import UP, NodeStatus, WitnessStatus
 from seatrial.inputs import plugins
@@ -87,7 +86,7 @@ async def statuses_of(
     statuses = await _reported(http, driver, node, nodes)
     if not statuses and driver.sharded:
         return (NodeStatus(node=node.id, group=driver.group, role=UP),)
-    if is_witness(driver, node.id):
+    if node.id in driver.witnesses:
         return tuple(_of_witness(node_status(driver, node.id, status, digest=False)) for status in statuses)
     # A digest is useless if the node's position changed meanwhile, for example through background work. Then try again.
     for left in reversed(range(DIGEST_ATTEMPTS if digest and driver.implements("digest") else 0)):

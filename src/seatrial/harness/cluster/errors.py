@@ -11,8 +11,6 @@ from seatrial.errors import CannotRunHere as CannotRunHere
 from seatrial.errors import ClusterError as ClusterError
 from seatrial.harness.cluster.fatal_errors import cause_of_exit
 
-Unavailable = CannotRunHere  # the name in earlier releases
-
 
 class AlreadyStarted(ClusterError):
     """A node could not be started, because it is running or paused."""

@@ -1,13 +1,13 @@
 """The time that a node gets to exit after SIGTERM, and the checks of a stop that takes longer.
 
-Invariant: a stop that is merely slow fails only a system whose edition promises prompt stops.
+Invariant: a stop that is merely slow fails only a system that promises prompt stops.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from seatrial.assumptions import Assumption, Check, Edition
+from seatrial.assumptions import Assumption, Check, how_to_set
 
 PROMPT_S: Final = 30.0  # A plan that gives a node less time expects it to be killed.
 ENDLESS_S: Final = 600.0  # Only virtual time is cheap enough to wait this long.
@@ -19,4 +19,4 @@ def prompt_stops(*, is_promised: bool) -> Check:
         statement="a graceful stop is quick", otherwise="stops_promptly is false", declared=is_promised
     )
     summary = f"that a node exits within {PROMPT_S:g} s of SIGTERM"
-    return Check(summary, assumption, edition=Edition.V0_7, switch="set stops_promptly = false")
+    return Check(summary, assumption, switch=how_to_set("stops_promptly", "false"))

@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol, cast
 from msgspec.structs import replace
 
 from seatrial.harness.cluster.connectivity import Link
-from seatrial.harness.cluster.driver import Driver, message_format_of
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.proxy.messages.filters import Action, FilterReport, FilterRule
@@ -57,7 +57,7 @@ class _Request(FilterRequest, frozen=True):
 
 def filters_lack(driver: Driver, *, has_namespaces: bool, has_engine: bool) -> str | None:
     """Return why the messages of a system cannot be filtered on its links in an environment, or None."""
-    if (declared := message_format_of(driver)) is None:
+    if (declared := driver.message_format) is None:
         return (
             f"{shown_name(driver.name)} does not support message faults: the fault messages requires the built-in "
             'server (--system builtin) with the option test_hooks=true, or a line such as messages = "http" in the '

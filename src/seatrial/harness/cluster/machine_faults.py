@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias
 
 from seatrial.env import Rng
-from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.driver import DRIVER_NEEDS
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.file_corruption import Damage
@@ -77,15 +76,9 @@ class Machines(ABC):
     in their argument `counted`. The counts are complete once the block has ended.
     """
 
-    def __init_subclass__(cls, **settings: object) -> None:
-        super().__init_subclass__(**settings)
-        sync_renamed_methods(cls, {"lacks": "unsupported_reason"})
-
     @abstractmethod
     def unsupported_reason(self, need: str) -> str | None:
         """Return why a capability (a key of `NEEDS`) is missing, or None if it is available."""
-
-    lacks = unsupported_reason  # its name in older releases
 
     def check(self, need: str) -> None:
         """Raise CannotRunHere if the capability is missing."""

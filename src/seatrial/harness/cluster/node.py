@@ -117,12 +117,6 @@ class Node:
         """An alias of `id`."""
         return self.id
 
-    def as_node(self) -> Self:
-        """Return the node itself. Earlier releases had separate classes for a node and its addresses."""
-        return self
-
-    at = property(as_node)
-
     def address(self, port: str = "peer") -> Address:
         """Return the listen address of one of this node's ports.
 

@@ -74,10 +74,7 @@ def line_of_message(lines: Sequence[str], message: str) -> int | None:
 
 
 def frame_of_error(lines: Sequence[str], index: int) -> Frame | None:
-    """Return the program's innermost frame next to the error in `lines[index]`, without following its causes.
-
-    Release 0.6 stored this place in its signatures, so the result for a log must not change.
-    """
+    """Return the program's innermost frame next to the error in `lines[index]`, without following its causes."""
     if assertion := _C_ASSERTION.search(lines[index]):
         return frame_of(assertion)
     frames = [*_frames_before(lines, index)] or [*_frames_after(lines, index)]

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
-from seatrial.assumptions import Assumption, Check, Edition
+from seatrial.assumptions import Assumption, Check
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
 
@@ -87,7 +87,7 @@ class Survival:
 
     def objection(self, traits: Collection[Trait]) -> str:
         """Return why a fault with these traits may not leave the cluster without a majority now, or "" if it may."""
-        objections = (check.objection() for check in self._checks(traits))
+        objections = (check.obstacle() for check in self._checks(traits))
         return next(filter(None, objections), "")
 
     def _checks(self, traits: Collection[Trait]) -> Iterator[Check]:
@@ -98,7 +98,7 @@ class Survival:
             advice="if not, add a fault such as kill:all, or set survives_on_all_nodes",
             declared=not self.majority_assumed_by,
         )
-        yield Check("the loss of a majority", needs_no_majority, edition=Edition.BASE)
+        yield Check("the loss of a majority", needs_no_majority)
         if Trait.STOPS_PROCESS not in traits:
             return
         crash = total_crash_of(traits)
@@ -115,7 +115,7 @@ class Survival:
             observed=self._has_stored_data,
         )
         for assumption in (survives, stores_data):
-            yield Check("a crash of a majority or all nodes", assumption, edition=Edition.BASE)
+            yield Check("a crash of a majority or all nodes", assumption)
 
     def _infers_storage_from_files(self) -> bool:
         """Return whether the nodes' files are examined to find out if the system stores data."""

@@ -20,7 +20,7 @@ import msgspec
 
 from seatrial.harness.cluster.cluster import RoutedDriver
 from seatrial.harness.cluster.database_proxies import DatabaseProxy
-from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, companion_port, message_format_of, port_number
+from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, companion_port, port_number
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suffix_of
 from seatrial.harness.cluster.node import Address, Node
@@ -369,7 +369,7 @@ async def _network(cluster: ProcessCluster, lease: AddressLease) -> None:
         return
     for place in cluster.places:
         await network.add_node(place)
-    declared = message_format_of(cluster.driver) if cluster.spec.reads_messages else None
+    declared = cluster.driver.message_format if cluster.spec.reads_messages else None
     if declared and declared.protocol == "udp":
         ports = {place.address(name).port for place in cluster.places for name in declared.ports}
         await network.read_datagrams(declared, sorted(ports))
@@ -415,7 +415,7 @@ async def _start_proxy(cluster: ProcessCluster, lease: AddressLease) -> ProxyCli
         for node in cluster.nodes:
             own, advertised = (lease.address(slot, cluster.driver.ports["peer"]) for slot in (node, PROXY_SLOT + node))
             argv += ["--map-source", split_address(own)[0], split_address(advertised)[0]]
-    declared = message_format_of(cluster.driver) if cluster.spec.reads_messages else None
+    declared = cluster.driver.message_format if cluster.spec.reads_messages else None
     if declared and declared.protocol != "udp":
         argv += ["--split-messages", msgspec.json.encode(declared).decode()]
     process = cluster.processes.spawn("the proxy", argv, environment=clean_environment({}), cwd=logs, logs=logs)

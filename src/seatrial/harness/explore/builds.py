@@ -20,7 +20,7 @@ from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.inputs import plugins
 
 NOT_COMPARED: Final = (
-    "An earlier release began this exploration and did not identify its program. "
+    "The stored exploration does not identify its program. "
     "If the program has changed since then, explore again without --resume."
 )
 _WORD: Final = re.compile(r"""[^\s'"`=:;,&|<>()\[\]\0]+""")  # A possible path in a command or a system file.

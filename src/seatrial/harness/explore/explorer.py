@@ -86,7 +86,7 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
     findings: list[tuple[Injection, ...]] = []  # The faults of each finding so far.
     observed: frozenset[Observation] = frozenset()  # These two are the ledger of the experiments that have passed.
     unchecked: tuple[ledger.Untested, ...] = ()
-    build: dict[str, str] = {}  # See `builds.Build`. Release 0.6.0 and earlier did not store it.
+    build: dict[str, str] = {}  # See `builds.Build`. If it is empty, the build cannot be compared.
 
 
 Progress = Callable[

@@ -146,7 +146,7 @@ def headline(verdict: Mapping[str, Any]) -> str:
     if left := sum(coverage["left"].values()):
         experiments = f"{coverage['experiments']:,} of about {coverage['experiments'] + left:,} experiments"
     sites = f"{coverage['sites_reached']} of {plural(coverage['sites'], 'site')}"
-    if coverage.get("states"):  # Clusters and the verdicts of earlier releases have none.
+    if coverage.get("states"):  # Clusters have none.
         sites += f" and {coverage['states_reached']} of {plural(coverage['states'], 'crash state')}"
     return f"{found} in {experiments} at {sites} ({verdict['seconds']:.0f} s)."
 

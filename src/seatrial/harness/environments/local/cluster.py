@@ -21,7 +21,7 @@ import httpx
 
 from seatrial.harness.cluster.cluster import STATUS_TIMEOUT_S, Cluster, LinkControl
 from seatrial.harness.cluster.connectivity import Link
-from seatrial.harness.cluster.driver import Driver, message_format_of
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.driver_calls import ask, statuses_of
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.link_filters import filtered_on_links, rules_of
@@ -148,7 +148,7 @@ class ProcessCluster(Nodes, Cluster):
         `requests` describe the filters to install. Each is the body of a request to the server's `--test-hooks` API.
         For other systems, the same filters act on the links.
         """
-        if not self.driver.test_hooks and (declared := message_format_of(self.driver)):
+        if not self.driver.test_hooks and (declared := self.driver.message_format):
             if reason := self.unsupported_reason("messages"):
                 raise CannotRunHere(reason)
             if (host := self.network or self.proxies) is None:

@@ -15,7 +15,7 @@ import ssl
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import Literal, NamedTuple, TypeVar
@@ -40,7 +40,6 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.drivers.unprivileged import NOBODY, as_nobody
 from seatrial.harness.environments.containers.container import create_command, stop_signal
-from seatrial.harness.environments.local.after_start import AfterStart, Preparation
 from seatrial.harness.environments.local.free_space import lack_of_space
 from seatrial.harness.environments.local.machine_faults import LocalMachines
 from seatrial.harness.environments.local.node_tree import NodeTree, spawn_tree
@@ -53,6 +52,7 @@ from seatrial.lifetimes import cancellation
 
 T = TypeVar("T")
 EXIT_POLL_S = 0.05
+AFTER_START_RETRY_S = 0.2
 READY_POLL_S = 0.02  # for three nodes; polling takes CPU time from the starting nodes
 READY_TIMEOUT_S = 1.0
 PEER_PORT_S = 5.0  # the wait for the port `peer` of a ready node that listens on its other ports
@@ -103,14 +103,10 @@ class _Node:
     starting: bool = False
     overdue: str | None = None  # The error message, if this incarnation did not become ready in time.
     after_start: asyncio.Future[None] | None = None  # It repeats the driver's `after_start` for this incarnation.
-    preparation: Preparation = field(default_factory=Preparation)
+    unprepared: str = ""  # Why `after_start` keeps this incarnation from being ready, if it does.
     incarnation: int = 0
     assertion_file: Path = Path()
     stop_signal: signal.Signals = signal.SIGTERM
-
-    @property
-    def unprepared(self) -> str:
-        return self.preparation.obstacle
 
 
 class Nodes(NodeGroup):
@@ -134,8 +130,6 @@ class Nodes(NodeGroup):
         self.assertion_files: list[Path] = []  # One for each start of a process.
         self.is_formed = not driver.implements("form")
         self._awaits_ports = isinstance(driver, TomlDriver) and driver.may_listen_after_ready and "peer" in driver.ports
-        builds = [build for build in (driver, driver.older_build) if build and build.implements("after_start")]
-        self._hooks = {id(build): AfterStart(build, lambda: self.is_formed) for build in builds}
         self._after_starts: set[asyncio.Future[None]] = set()
         self.processes = Processes(self._process_ended, needs_reaper=self.needs_reaper)
         self.spawn_tree: Callable[..., NodeTree] = spawn_tree  # An exploration replaces it with a fork server.
@@ -178,8 +172,6 @@ class Nodes(NodeGroup):
             assertion_files.discard_if_empty(this.assertion_file)
             if this.after_start is not None:
                 this.after_start.cancel()
-            for hook in self._hooks.values():
-                hook.called_by_driver.discard(this.place.id)
             self._went_down(this.place.id)
         if process.end_requested:
             return
@@ -368,15 +360,21 @@ class Nodes(NodeGroup):
 
     def _begin_after_start(self, this: _Node, timeout: float) -> None:
         """Repeat the driver's `after_start` in the background, since it may have to wait for a fault to end."""
-        hook = self._hooks.get(id(self._build_of(this.place.id)))
-        this.preparation = Preparation("the step after its start has not finished" if hook else "")
-        if hook is None:
+        build = self._build_of(this.place.id)
+        this.unprepared = "the step after its start has not finished" if build.implements("after_start") else ""
+        if not this.unprepared:
             return
 
-        def call() -> Awaitable[None]:
-            return one_try(ask(self._http, hook.method, this.place), "after_start", timeout)
+        async def repeat() -> None:
+            while this.unprepared:
+                try:
+                    await one_try(ask(self._http, build.after_start, this.place), "after_start", timeout)
+                    this.unprepared = ""
+                except NoAnswer as error:
+                    this.unprepared = f"the step after its start fails: {error}"
+                    await asyncio.sleep(AFTER_START_RETRY_S)
 
-        this.after_start = asyncio.ensure_future(hook.repeat(call, this.place.id, this.preparation, timeout))
+        this.after_start = asyncio.ensure_future(repeat())
         self._after_starts.add(this.after_start)
         this.after_start.add_done_callback(self._after_starts.discard)
 
@@ -442,7 +440,6 @@ class Nodes(NodeGroup):
         if missing := process.watch_critical(self.driver.critical_processes):
             names = ", ".join(sorted({member.name for member in process.members()}))
             raise NoAnswer(f"the critical process {missing[0]!r} is not running; the node's processes are: {names}")
-        this.preparation.has_passed_ready = True
         if this.unprepared and self.is_formed:
             raise NotReady(this.unprepared)
 

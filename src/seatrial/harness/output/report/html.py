@@ -177,7 +177,7 @@ def render_search(system: str, result: Mapping[str, Json], root: Path, limits: M
         return msgspec.convert(group.get("life") or {}, Life).breach
 
     def lines_of(group: Mapping[str, Json]) -> list[StoryLine]:
-        """Releases before 0.9.0 stored only the text of a story, which begins with its broken rule."""
+        """Return the lines of a story. One that is stored as plain text begins with its broken rule."""
         breach = msgspec.convert(group.get("life") or {}, Life).describe_breach()
         plain_lines = [StoryLine(text) for text in group.get("story", ()) if text not in breach]
         return msgspec.convert(group.get("story_lines", []), list[StoryLine]) or plain_lines

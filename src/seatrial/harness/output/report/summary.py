@@ -312,7 +312,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     stats: dict[str, Json] = {}
     checkers: tuple[CheckerSummary, ...] = ()
     problems: tuple[Problem, ...] = ()
-    edition_warnings: tuple[Problem, ...] = ()  # what would be problems under a later edition
+    edition_warnings: tuple[Problem, ...] = ()  # what the run saw, but was not failed for
     doubts: tuple[Doubt, ...] = ()
     not_tested: tuple[Omission, ...] = ()
     established: tuple[Count, ...] = ()
@@ -360,7 +360,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def limitations(self) -> list[str]:
-        """The conditions that the run missed, and its omissions. Earlier releases stored them as one text."""
+        """The conditions that the run missed, and its omissions, or else the stored text of its assumptions."""
         missed = [doubt.text for doubt in self.doubts if doubt.kind is not DoubtKind.UNDECIDED]
         return [*missed, *(omission.text for omission in self.not_tested)] or [*self.assumptions]
 

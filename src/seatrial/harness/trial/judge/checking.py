@@ -38,7 +38,7 @@ from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replays import account_of_steps
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.stops import Stop, StopKind
-from seatrial.frames import LOCK, Waiters
+from seatrial.frames import Waiters
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.stack_traces import CrashSite
@@ -51,7 +51,7 @@ from seatrial.harness.trial.judge.cross_check import (
     stops_of_failed_undos,
     without_outages,
 )
-from seatrial.harness.trial.judge.dead_threads import under_edition
+from seatrial.harness.trial.judge.dead_threads import reportable_deaths
 from seatrial.harness.trial.judge.departures import ENGINE, review
 from seatrial.harness.trial.judge.established import account_of_maintenance, established_by
 from seatrial.harness.trial.judge.io_errors import with_advice_on_io_errors
@@ -63,7 +63,7 @@ from seatrial.harness.trial.judge.large_values import (
 from seatrial.harness.trial.judge.non_members import with_failed_additions
 from seatrial.harness.trial.judge.outage import describe_outage
 from seatrial.harness.trial.judge.participation import account_of_nodes
-from seatrial.harness.trial.judge.result import Result, identity_of_crash, problem_of, signature_of
+from seatrial.harness.trial.judge.result import Result, identity_of_crash, signature_of
 from seatrial.harness.trial.judge.rounds import account_of_rounds, unreported_stops
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, StatusTraits
 from seatrial.harness.trial.judge.spins import without_idle_spins
@@ -127,19 +127,16 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     """Run the checkers, discount failures that the harness may have caused, and check that the run tested enough."""
     evidence, observed = record.evidence, record.observed
     cluster_checkers = (*checks.cluster, *_checkers_of(observed.claims))
-    check = partial(check_if_assumed, evidence=evidence, edition=observed.edition, is_editable=not observed.is_named)
+    check = partial(check_if_assumed, evidence=evidence)
     of_history = [check(checker) for checker in checks.history]
     of_cluster = [check(checker) for checker in cluster_checkers]
     history_verdicts = [checked.verdict for checked in of_history]
     cluster_verdicts = [record.expected.review(checked.verdict) for checked in of_cluster]
     skipped = [omission for checked in (*of_history, *of_cluster) for omission in checked.omissions]
-    warnings = [anomaly for checked in (*of_history, *of_cluster) for anomaly in checked.warnings]
     large_values = large_value_events(evidence.history)
     verdicts = [*history_verdicts, *cluster_verdicts, *_verdicts_of_observations(record, large_values)]
     verdicts, spin_checkers = without_idle_spins(verdicts, record)
-    for checked in map(check, spin_checkers):
-        verdicts.append(checked.verdict)
-        warnings += checked.warnings
+    verdicts += [check(checker).verdict for checker in spin_checkers]
     verdicts = discount_harness_outages(verdicts, evidence)
     verdicts = with_advice_on_io_errors(verdicts, evidence.faults)
     if observed.claims is not None and observed.claims.disclaimed:
@@ -155,7 +152,6 @@ def judge(record: RunRecord, checks: Checks) -> Result:
         verdicts.append(Verdict(checker=HOST, validity=Validity.UNKNOWN, reason=observed.host_warning))
     # If the engine refused a syscall, it may have caused the violations, so `review` turns INVALID into UNKNOWN.
     result = _result_of(review(observed.environment.departures, verdicts), assessment, record)
-    result = result.with_warnings(problem_of(anomaly, evidence.history) for anomaly in warnings)
     result = with_causes(result, stops, [verdict.checker for verdict in history_verdicts])
     if any(stop.kind is StopKind.OUTAGE_CUT_SHORT for stop in stops):  # The problem stays, for a search to recognize.
         result = replace(result, verdicts=without_outages(result.verdicts, NOT_WAITED_OUT))
@@ -168,9 +164,9 @@ def judge(record: RunRecord, checks: Checks) -> Result:
         accounts.append(Omission(text, OmissionKind.CHECK, call))
     accounts += account_of_rounds(observed.rounds)
     if observed.claims is not None and observed.claims.operations is not None:
-        accounts += account_of_steps(observed.claims.operations.replayed, observed.edition)
+        accounts += account_of_steps(observed.claims.operations.replayed)
     if observed.claims is not None and observed.claims.participation is not None:
-        accounts += account_of_nodes(observed.claims.participation, observed.edition)
+        accounts += account_of_nodes(observed.claims.participation)
     for checker, verdict in zip(cluster_checkers, cluster_verdicts, strict=True):
         accounts += account_of(checker, evidence, verdict)
     return replace(
@@ -218,31 +214,29 @@ def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, recor
         doubts.remove(Doubt(DoubtKind.UNDECIDED, assessment.verdict.reason, ASSUMPTIONS))
         doubts = [*assessment.doubts, *doubts]
     departures = record.observed.environment.departures
-    is_editable = not record.observed.is_named
-    stops = stuck_stops(
-        record.evidence, record.observed.edition, stops_promptly=record.observed.stops_promptly, is_editable=is_editable
-    )
+    stops = stuck_stops(record.evidence, stops_promptly=record.observed.stops_promptly)
     omissions = dict.fromkeys([*stops.omissions, *record.observed.omissions])
-    deaths, warnings = under_edition(
+    deaths = reportable_deaths(
         _separate_deaths(record, problems.values()),
         record.evidence.faults,
-        record.observed.edition,
         may_die_at_eof=record.observed.threads_die_at_eof,
-        is_editable=is_editable,
     )
     for problem in (*deaths, *stops.problems, *_outage(record, doubts)):
         if departures.refused:
             doubts.append(Doubt(DoubtKind.HOST, f"{problem.message}, but {departures.describe()}", ENGINE))
         else:
             problems.setdefault(problem.signature, problem)
+    warnings: dict[Signature, Problem] = {}
+    for warning in record.observed.warnings:
+        warnings.setdefault(warning.signature, warning)
     not_tested = [*(assessment.not_tested if assessment else ()), *omissions]
-    return Result(verdicts, problems, doubts, not_tested, [*warnings, *stops.warnings, *record.observed.warnings])
+    return Result(verdicts, problems, doubts, not_tested, [*warnings.values()])
 
 
 def _separate_deaths(record: RunRecord, problems: Collection[Problem]) -> Iterator[Problem]:
     """Yield the dead threads, except those whose error is also that of their process's crash."""
     crashes = [problem for problem in problems if problem.signature.anomaly == PROCESS_CRASHED]
-    errors_of_crashes = [signature.error for crash in crashes for signature in crash.signatures]
+    errors_of_crashes = [crash.signature.error for crash in crashes]
     locations = {crash.location for crash in crashes} - {""}
     for death in record.observed.dead_threads:
         if death.location not in locations and not any(death.signature.error in error for error in errors_of_crashes):
@@ -270,7 +264,7 @@ def _outage(record: RunRecord, doubts: Sequence[Doubt]) -> Iterator[Problem]:
 
 
 def _explains_outage(crash: NodeExited, observed: Observations) -> bool:
-    """Return whether the crashed process may still have been down. Releases before 0.7.0 did not record that."""
+    """Return whether the crashed process may still have been down. A record without live checks does not say."""
     if crash.stopping:  # That node was going down anyway.
         return False
     if crash.node is None or not observed.rounds:
@@ -282,29 +276,13 @@ def _hang(message: str, waiters: Sequence[Waiters]) -> Problem:
     """Return the problem of an outage. If threads are blamed, the likeliest cause is its place."""
     stuck = [group for group in waiters if group.is_stuck]
     blamed = next((group for group in stuck if group.is_blamed), None)
-    signature = Signature(NO_RECOVERY, place=blamed.frames[0].place if blamed else "")
-    former = _hang_at_first_look(waiters) or _former_hang(stuck)
     return Problem(
-        signature=signature,
-        former=None if former == signature else former,
+        signature=Signature(NO_RECOVERY, place=blamed.frames[0].place if blamed else ""),
         message=message,
         location=blamed.frames[0].location if blamed else "",
         node=blamed.node if blamed else None,
         threads=tuple(group.describe() for group in stuck[:WAITERS_LISTED]),
     )
-
-
-def _hang_at_first_look(waiters: Sequence[Waiters]) -> Signature | None:
-    """Return the signature of releases up to 0.9, if they blamed threads that later moved on."""
-    blamed = [group.frames for group in waiters if group.was_blamed]
-    return Signature(NO_RECOVERY, place=min(blamed)[0].place) if blamed else None
-
-
-def _former_hang(stuck: Sequence[Waiters]) -> Signature | None:
-    """Return the signature that releases up to 0.7 gave a hang without a lock. They blamed every stuck thread."""
-    if not stuck or any(group.waits_for == LOCK for group in stuck):
-        return None
-    return Signature(NO_RECOVERY, place=min(group.frames for group in stuck)[0].place)
 
 
 def _verdicts_of_observations(record: RunRecord, large_values: Sequence[Op]) -> Iterator[Verdict]:
@@ -339,9 +317,9 @@ def _stops_of(record: RunRecord) -> list[Stop]:
     """Return the stops that the run has recorded, and those that only its records show."""
     evidence, observed = record.evidence, record.observed
     contradictions = [Stop(StopKind.FAULT_FAILED, text) for text in find_contradictions(evidence)]
-    recorded = [Stop(stop.kind, stop.text) for stop in observed.all_stops]  # without their lost nodes
+    recorded = [Stop(stop.kind, stop.text) for stop in observed.stops]  # without their lost nodes
     failed_undos = [stop for stop in stops_of_failed_undos(evidence.faults) if stop not in recorded]
-    return [*observed.all_stops, *contradictions, *failed_undos] or unreported_stops(observed.rounds)
+    return [*observed.stops, *contradictions, *failed_undos] or unreported_stops(observed.rounds)
 
 
 def _assess(record: RunRecord, stops: Sequence[Stop], unproven_stores: Mapping[str, str]) -> Assessment | None:

@@ -66,7 +66,7 @@ class Claims:
         pauses: The pauses with which those two were observed. Only the report reads them.
         omitted: The obligations of a generated plan that the run did not meet.
         audit_record: The observations of the audit of the recovery, which covers the workloads named in `audited`.
-        audit: The verdict that releases before 0.7.0 stored instead.
+        audit: The verdict of the audit, in a stored run that lacks those observations.
         disclaimed: Why the system need not have kept its data through the faults of this run, or "".
         outage: A sentence on the writes that the healed cluster never accepted again, if there were such.
         operations: The observations of the system's declared operations, if any were checked.

@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from seatrial.assumptions import Assumption, Check, Edition
+from seatrial.assumptions import Assumption, Check, how_to_set
 from seatrial.checkers.assumed import with_advice
 from seatrial.checkers.problems import THREAD_DIED, Omission, OmissionKind, Problem, Signature
 from seatrial.fault_traits import Trait
@@ -106,33 +106,24 @@ def dead_threads(
     return list((cut_off | certain).values())
 
 
-def under_edition(
-    deaths: Iterable[Problem],
-    faults: Sequence[FaultEvent],
-    edition: Edition,
-    *,
-    may_die_at_eof: bool,
-    is_editable: bool = True,
-) -> tuple[list[Problem], list[Problem]]:
-    """Return the problems and the warnings. A thread whose connection a fault may have closed needs the edition."""
+def reportable_deaths(
+    deaths: Iterable[Problem], faults: Sequence[FaultEvent], *, may_die_at_eof: bool
+) -> list[Problem]:
+    """Return the deaths that are problems. A system may excuse a thread whose connection a fault may have closed."""
     assumption = Assumption(
         statement="a thread handles the end of its connection",
         otherwise="threads_die_at_eof is set",
         declared=not may_die_at_eof,
     )
-    check = Check(
-        "threads that die of short input", assumption, edition=Edition.V0_7, switch="set threads_die_at_eof = true"
-    )
+    check = Check("threads that die of short input", assumption, switch=how_to_set("threads_die_at_eof", "true"))
     problems: list[Problem] = []
-    warnings: list[Problem] = []
     for death in deaths:
         if not _may_be_cut_off(death, faults):
             problems.append(death)
         elif assumption.holds:
-            message = with_advice(death.message, check, edition, is_editable=is_editable)
-            advised = msgspec.structs.replace(death, message=message)
-            (problems if check.applies_in(edition) else warnings).append(advised)
-    return problems, warnings
+            message = with_advice(death.message, check)
+            problems.append(msgspec.structs.replace(death, message=message))
+    return problems
 
 
 def _may_be_cut_off(death: Problem, faults: Sequence[FaultEvent]) -> bool:
@@ -194,20 +185,14 @@ def _caused_by(test: HangUps, deaths: Sequence[Death]) -> set[tuple[str, Frame |
 
 
 def _problem(death: Death, node: int, time_ns: int | None) -> Problem:
-    signature = _signature(death.headline, death.frame, death.wrapper)
-    former = _signature(*death.former) if death.former else None
+    error = error_of_signature(death.headline, death.frame, death.wrapper)
     return Problem(
-        signature=signature,
-        former=None if former == signature else former,
+        signature=Signature(THREAD_DIED, error, death.frame.place if death.frame else ""),
         message=f"a thread of node {node} died of {death.headline[:LINE_MAX]}",
         location=death.frame.location if death.frame else "",
         node=node,
         time_ns=time_ns,
     )
-
-
-def _signature(error: str, frame: Frame | None, wrapper: Frame | None = None) -> Signature:
-    return Signature(THREAD_DIED, error_of_signature(error, frame, wrapper), frame.place if frame else "")
 
 
 def _is_due_to_fault(death: Death, problem: Problem, faults: Sequence[FaultEvent]) -> bool:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from seatrial.assumptions import how_to_set
 from seatrial.checkers.base import Anomaly, Verdict
 from seatrial.checkers.problems import NO_RECOVERY
 from seatrial.harness.faults.base import causes_io_errors, has_restarted_target
@@ -13,7 +14,10 @@ from seatrial.harness.faults.registry import FAULTS
 from seatrial.history import FaultEvent
 
 STALLS: Final = (NO_RECOVERY, "replica-stuck")
-ADVICE: Final = "if a node is meant to stop working after an I/O error, set restart_after_disk_errors = true"
+SWITCH: Final = how_to_set("restart_after_disk_errors", "true")
+ADVICE: Final = "if a node is meant to stop working after an I/O error, " + how_to_set(
+    "restart_after_disk_errors", "true"
+)
 
 
 def with_advice_on_io_errors(verdicts: Sequence[Verdict], faults: Sequence[FaultEvent]) -> list[Verdict]:

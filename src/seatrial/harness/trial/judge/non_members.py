@@ -9,12 +9,10 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
-from msgspec import structs
-
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.problems import ADD_MEMBER_FAILED, Harm
 from seatrial.harness.faults.membership import NOT_A_MEMBER
-from seatrial.harness.trial.judge.result import FORMER, cited_ops, defects_of, signature_of
+from seatrial.harness.trial.judge.result import cited_ops, defects_of, signature_of
 from seatrial.history import FaultEvent, History, OpType
 
 
@@ -35,15 +33,13 @@ def _with_failed_addition(verdict: Verdict, heal: FaultEvent, removed_ns: int, h
         responses = [op for op in cited_ops(anomaly, history) if op.type is OpType.OK and op.time_ns > removed_ns]
         return signature_of(anomaly).harm is Harm.DATA and any(op.node == node for op in responses)
 
-    first = next(filter(rests_on_node, defects_of([verdict])), None)
-    if first is None:
+    if not any(map(rests_on_node, defects_of([verdict]))):
         return verdict
     failure = Anomaly(
         name=ADD_MEMBER_FAILED,
         message=f"{heal.reason}; node {node} is no member, but still answers clients",
         node=node,
         time_ns=heal.time_ns,
-        detail={FORMER: structs.asdict(signature_of(first))},
     )
     anomalies = (failure, *(anomaly for anomaly in verdict.anomalies if not rests_on_node(anomaly)))
     counts = Counter(anomaly.name for anomaly in anomalies)

@@ -1,10 +1,8 @@
 """Finds the nodes that took no part in their cluster, so that a single server does not pass for a replicated one.
 
 A node has joined if it serves clients, stores their keys, or reports their writes in its status. Traffic never
-shows that, because a refused request to join is traffic too. Every other node is listed as not tested. Under edition
-0.7, it also withholds VALID from a search, unless the system says that the node gets no writes. Without the edition,
-it may be a witness, a slow copy or a spare. It then withholds VALID only if its status disagrees with those of the
-others, or if a single server is all that took part. A spare may know the leader from its configuration.
+shows that, because a refused request to join is traffic too. Every other node is listed as not tested. It also
+withholds VALID from a search, unless the system says that the node gets no writes.
 """
 
 from __future__ import annotations
@@ -14,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
 from typing import Final
 
-from seatrial.assumptions import Check, Edition, given_by
+from seatrial.assumptions import how_to_set
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.harness.trial.judge.stored_writes import Storage
@@ -23,12 +21,6 @@ from seatrial.text.wording import node_names
 HOW_TO_JOIN: Final = (
     "check how the nodes join, such as {peers} in their command, or test one node with --nodes 1; "
     "list a node that stores no data in `witnesses`"
-)
-EVERY_NODE: Final = Check(
-    "that every node has joined",
-    given_by("each node serves clients, or shows their writes in its files or its status"),
-    edition=Edition.V0_7,
-    switch="list it in `witnesses`",
 )
 
 
@@ -91,11 +83,10 @@ class Participation:
     def parts(self) -> dict[int, Part]:
         return {node: self._part_of(node) for node in self.nodes}
 
-    def is_worth_waiting(self, edition: Edition) -> bool:
+    def is_worth_waiting(self) -> bool:
         """Return whether a node withholds VALID, and a late message or a late copy of the keys would change that."""
         parts = self.parts().values()
-        awaits_copies = EVERY_NODE.applies_in(edition) and self._files_show_keys
-        return Part.OUTSIDER in parts or (awaits_copies and Part.UNSEEN in parts)
+        return Part.OUTSIDER in parts or (self._files_show_keys and Part.UNSEEN in parts)
 
     def _part_of(self, node: int) -> Part:
         signs = self.nodes[node]
@@ -133,7 +124,7 @@ class Participation:
         return any(signs.storage is Storage.KEYS for signs in self.nodes.values())
 
 
-def account_of_nodes(seen: Participation, edition: Edition) -> Iterator[Count | Omission]:
+def account_of_nodes(seen: Participation) -> Iterator[Count | Omission]:
     """Yield what each node has shown, and what it has not."""
     for node, part in seen.parts().items():
         if part is Part.MEMBER:
@@ -142,9 +133,10 @@ def account_of_nodes(seen: Participation, edition: Edition) -> Iterator[Count | 
         elif seen.is_cut_short:
             continue
         elif part is Part.OUTSIDER:
-            yield _omission_of_outsider(node, seen.nodes[node].stance, edition)
+            text = f"not tested: node {node}, which never served a request and did not follow the nodes that did"
+            yield Omission(text, OmissionKind.NODE, str(node))
         else:
-            yield _omission_of(node, part, edition)
+            yield _omission_of(node, part)
             if part is Part.UNSEEN:
                 yield Count(CountKind.PARTICIPANTS, str(node), 1)
     if seen.is_silent and not seen.is_cut_short:
@@ -152,22 +144,13 @@ def account_of_nodes(seen: Participation, edition: Edition) -> Iterator[Count | 
         yield Omission(text, OmissionKind.TRAFFIC)
 
 
-def _omission_of_outsider(node: int, stance: Stance, edition: Edition) -> Omission:
-    text = f"not tested: node {node}, which never served a request and did not follow the nodes that did"
-    if EVERY_NODE.applies_in(edition) or stance is Stance.DISSENTS:
-        return Omission(text, OmissionKind.NODE, str(node))
-    return Omission(f"{text}; unless it is a spare, it has not joined", OmissionKind.SPARE, str(node))
-
-
-def _omission_of(node: int, part: Part, edition: Edition) -> Omission:
+def _omission_of(node: int, part: Part) -> Omission:
     whether = f"not tested: whether node {node} has joined"
     if part is Part.WITNESS:
         text = f"{whether}, because it is a witness or its shards got no writes"
         return Omission(text, OmissionKind.WITNESS, str(node))
     text = f"{whether}, because it served no request and no write was seen on it"
-    if EVERY_NODE.applies_in(edition):
-        return Omission(text, OmissionKind.REPLICA, str(node))
-    return Omission(f"{text}; to require that, add {Edition.newest().line}", OmissionKind.MEMBER, str(node))
+    return Omission(text, OmissionKind.REPLICA, str(node))
 
 
 @dataclass(slots=True)
@@ -192,19 +175,13 @@ class Attendance:
         if unseen := sorted(self.missing()):
             return (
                 f"{node_names(unseen)} never served a request, and showed no sign of the writes: check how the nodes "
-                f"join, or add last_applied or digest to the status; if a node stores no data, {EVERY_NODE.switch}, "
-                f"as in witnesses = {unseen[-1:]}"
+                f"join, or add last_applied or digest to the status; if a node stores no data, "
+                f"{how_to_set('witnesses', str(unseen[-1:]))}"
             )
         return ""
 
     def _outsiders(self) -> set[int]:
-        """Idle nodes can be spares only if the others form a cluster without them."""
-        strangers = self._lacking(OmissionKind.NODE, CountKind.PARTICIPANTS)
-        idle = self._lacking(OmissionKind.SPARE, CountKind.PARTICIPANTS)
-        members = {int(node) for kind, node in self._shown if kind is CountKind.MEMBERS}
-        possible_members = members | self._lacking(OmissionKind.MEMBER, CountKind.MEMBERS)
-        is_cluster = len(possible_members - idle - strangers) > 1
-        return strangers if is_cluster else strangers | idle
+        return self._lacking(OmissionKind.NODE, CountKind.PARTICIPANTS)
 
     def _lacking(self, omitted: OmissionKind, proof: CountKind) -> set[int]:
         nodes = (node for kind, node in self._missed if kind is omitted)
@@ -213,7 +190,7 @@ class Attendance:
 
 def outsiders_in(omissions: Iterable[Omission]) -> set[int]:
     """Return the nodes that took no part in a run with these omissions."""
-    return {int(one.subject) for one in omissions if one.kind in (OmissionKind.NODE, OmissionKind.SPARE)}
+    return {int(one.subject) for one in omissions if one.kind is OmissionKind.NODE}
 
 
 def witnesses_in(omissions: Iterable[Omission]) -> set[int]:

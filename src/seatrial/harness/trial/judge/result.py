@@ -25,13 +25,12 @@ from seatrial.checkers.problems import (
     Signature,
 )
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.cluster.fatal_errors import LoggedError, fatal_error_in, root_cause_in
+from seatrial.harness.cluster.fatal_errors import LoggedError, root_cause_in
 from seatrial.harness.cluster.stack_traces import CrashSite
 from seatrial.harness.cluster.traces.trace import error_of_signature
 from seatrial.history import History, Json, Op, OpType
 from seatrial.text.terminal import without_colors
 
-FORMER: Final = "former_signature"  # a key of an anomaly's details; see `Problem.former`
 # A process that dies of one of these has printed no message about it.
 SILENT_SIGNALS: Final = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGTRAP)
 
@@ -44,7 +43,7 @@ class Result:
         problems: Everything that went wrong, by signature, including what leaves a single run's validity unaffected.
         doubts: The reasons why the run is not a pass, even if it has no problem.
         not_tested: The things that it was not able or not allowed to test.
-        warnings: What would be problems under a later edition than the system's. They fail nothing.
+        warnings: Observations that fail nothing.
         established: How much its checks established.
     """
 
@@ -69,13 +68,6 @@ class Result:
     def validity(self) -> Validity:
         return merge(self.verdicts)
 
-    def with_warnings(self, warnings: Iterable[Problem]) -> Result:
-        """Add the first warning with each signature."""
-        firsts: dict[Signature, Problem] = {}
-        for warning in (*self.warnings, *warnings):
-            firsts.setdefault(warning.signature, warning)
-        return replace(self, warnings=[*firsts.values()])
-
     def with_documented(self, statement_for: Callable[[Anomaly], str], evidence: Evidence) -> Result:
         """Mark the problems of which the system's manual permits every occurrence.
 
@@ -85,7 +77,7 @@ class Result:
         problems = {}
         for signature, problem in self.problems.items():
             anomalies = occurrences.get(signature) or [_anomaly_of(problem)]
-            statements = [statement_for(_with_former_name(anomaly)) for anomaly in anomalies]
+            statements = [statement_for(anomaly) for anomaly in anomalies]
             if all(statements):
                 problem = structs.replace(problem, documented=statements[0])
             elif any(statements):
@@ -148,7 +140,6 @@ def problem_of(anomaly: Anomaly, history: History) -> Problem:
     writes_ns = [op.time_ns for op in cited if op.type is OpType.OK and access_of(op) == "write"]
     return Problem(
         signature=signature_of(anomaly),
-        former=_former_signature(anomaly),
         message=str(anomaly.message),
         location=str(detail.get("location", "")),
         node=_integer(anomaly.node),
@@ -168,31 +159,12 @@ def _anomaly_of(problem: Problem) -> Anomaly:
 def identity_of_crash(crash: NodeExited, site: CrashSite | None = None) -> dict[str, Json]:
     """Return the details that give a crash its signature: its error and, if that is known, the place of its cause."""
     if -crash.exit_status in SILENT_SIGNALS:
-        root = nearest = LoggedError(signal.Signals(-crash.exit_status).name)
+        root = LoggedError(signal.Signals(-crash.exit_status).name)
     else:
-        log = without_colors(crash.log_tail)
-        root, nearest = root_cause_in(log), fatal_error_in(log)
-    if site is not None:
-        root = root._replace(frame=root.frame or site.root_frame or site.frame)
-        nearest = nearest._replace(frame=nearest.frame or site.frame)
-    identity, former = _identity_of(root), _identity_of(nearest)
-    return identity if former == identity else identity | {FORMER: former}
-
-
-def _identity_of(error: LoggedError) -> dict[str, Json]:
-    identity, frame = {"error": error_of_signature(error.message, error.frame, error.wrapper)}, error.frame
+        root = root_cause_in(without_colors(crash.log_tail))
+    frame = root.frame or (site and (site.root_frame or site.frame))
+    identity: dict[str, Json] = {"error": error_of_signature(root.message, frame, root.wrapper)}
     return identity | {"place": frame.place, "location": frame.location} if frame else identity
-
-
-def _former_signature(anomaly: Anomaly) -> Signature | None:
-    former = _detail_of(anomaly).get(FORMER)
-    return signature_of(replace(_with_former_name(anomaly), detail=former)) if former else None
-
-
-def _with_former_name(anomaly: Anomaly) -> Anomaly:
-    """Return the anomaly under the name by which stored entries and a driver's `documented` know it."""
-    former = _detail_of(anomaly).get(FORMER) or {}
-    return replace(anomaly, name=former["anomaly"]) if "anomaly" in former else anomaly
 
 
 def _detail_of(anomaly: Anomaly) -> Mapping[str, Json]:

@@ -8,18 +8,19 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Any, Final
 
 import msgspec
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.base import Evidence, Verdict
-from seatrial.checkers.problems import Omission, Problem
+from seatrial.checkers.problems import MAJORITY_STALLS, Omission, Problem
 from seatrial.checkers.stops import Stop, unspecified
 from seatrial.engine.departures import Departures
 from seatrial.frames import Waiters
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.stack_traces import CrashSite
+from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.expectations import Expectations
@@ -27,6 +28,8 @@ from seatrial.harness.trial.judge.outage import OutageLogs
 from seatrial.harness.trial.judge.rounds import Round
 from seatrial.history import MalformedRecord
 from seatrial.text.surrogates import decode_json, encode_json
+
+FORMAT: Final = 2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,13 +84,12 @@ class Observations:
     """The facts that only the live cluster could show. A run directory stores them as observations.json.
 
     Attributes:
-        is_named: Whether Seatrial has the system's driver, so that advice on its settings is of no use.
+        format: The format in which they were stored. An earlier one means that other rules judged the run.
         events: The number of events that the clients added to the history.
         faults_ns: The time at which the phase with faults ended.
         claims: What a VALID would claim, with the results of the probes and the audit. If there are claims, the
             conditions for VALID always have a verdict. Otherwise they have one only if they are not met.
         stops: The reasons why the run is incomplete, if it is.
-        unfinished: Their texts, which is all that releases before 0.7.0 read and write.
         rounds: The live checks that were planned, with their outcomes.
         dead_threads: The threads that the logs show to have died while their process lived on.
         threads_die_at_eof: The driver's attribute of that name.
@@ -97,8 +99,7 @@ class Observations:
         host_warning: A state of the host that may explain an UNKNOWN verdict.
     """
 
-    format: int = 1
-    edition: Edition = Edition.BASE
+    format: int = FORMAT
     is_named: bool = False
     stops_promptly: bool = True
     omissions: Sequence[Omission] = ()  # what the settings of the run have ruled out
@@ -119,11 +120,6 @@ class Observations:
     outage_logs: OutageLogs | None = None
     host_warning: str = ""
 
-    @property
-    def all_stops(self) -> Sequence[Stop]:
-        """The stops, whichever release has recorded them."""
-        return self.stops or unspecified(self.unfinished)
-
     def store(self, run: RunDirectory) -> None:
         """Write observations.json. Raises CannotRecord."""
         with writing(run.observations):
@@ -131,13 +127,31 @@ class Observations:
 
     @classmethod
     def load(cls, run: RunDirectory) -> Observations | None:
-        """Return None for a run that was cut short or is older than release 0.5.0. Raises MalformedRecord."""
+        """Return None for a run that was cut short, or stored no observations. Raises MalformedRecord."""
         if not run.observations.exists():
             return None
         try:
-            return msgspec.convert(json.loads(run.observations.read_bytes()), cls, str_keys=True)
-        except (ValueError, RecursionError, msgspec.ValidationError) as error:
+            return msgspec.convert(_upgraded(json.loads(run.observations.read_bytes()), run), cls, str_keys=True)
+        except (ValueError, TypeError, LookupError, AttributeError, RecursionError, msgspec.ValidationError) as error:
             raise MalformedRecord(f"{run.observations}: {error}") from error
+
+
+def _upgraded(stored: dict[str, Any], run: RunDirectory) -> dict[str, Any]:
+    """Convert the observations of releases up to 0.10 to today's fields. Unknown keys, like `edition`, are ignored."""
+    if stored.setdefault("format", 1) != 1:
+        return stored
+    # Releases before 0.7 stored only the texts of the stops.
+    stored["stops"] = stored.get("stops") or unspecified(stored.pop("unfinished", ()))
+    # Release 0.10 added an element to each row, for the signature of release 0.9.
+    environment = stored.get("environment", {})
+    environment["waiters"] = [row[: len(Waiters._fields)] for row in environment.get("waiters", ())]
+    # Before edition 0.9, an undeclared `majority_serves` was inferred. Only the verdict shows that it was affirmed.
+    majority = (stored.get("claims") or {}).get("majority")
+    if majority and majority.get("declared") is None:
+        verdict = load_summary(run.verdict)
+        if any(one.signature.anomaly == MAJORITY_STALLS for one in (*verdict.problems, *verdict.edition_warnings)):
+            majority["declared"] = True
+    return stored
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from seatrial.assumptions import Assumption, Check, Edition
+from seatrial.assumptions import Assumption, Check, how_to_set
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.problems import Harm
@@ -34,7 +34,7 @@ class IdleSpins:
             otherwise="busy_polling is set",
             declared=not self.busy_polling,
         )
-        return [Check("threads that spin", assumption, edition=Edition.V0_7, switch="set busy_polling = true")]
+        return [Check("threads that spin", assumption, switch=how_to_set("busy_polling", "true"))]
 
     def check(self, evidence: Evidence) -> Verdict:
         return Verdict(checker=SPINS, validity=Validity.INVALID, anomalies=tuple(self.spins))

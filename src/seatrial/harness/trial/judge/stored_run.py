@@ -29,7 +29,7 @@ from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
 from seatrial.harness.trial.judge.prefixes import for_prefix
 from seatrial.harness.trial.judge.result import Result, signature_of
-from seatrial.harness.trial.judge.run_record import Observations, RunRecord, load_crashes
+from seatrial.harness.trial.judge.run_record import FORMAT, Observations, RunRecord, load_crashes
 from seatrial.harness.trial.judge.seen_damage import operations_in
 from seatrial.harness.trial.judge.verdict import claims_of, described, document, documented_fields
 from seatrial.harness.trial.settings.model import Trial
@@ -76,7 +76,7 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
         if observed is None:
             result = Result.of(_judge_without_observations(run, trial, evidence, checks, problems), evidence.history)
         else:
-            observed = replace(observed, stops=[*observed.all_stops, *problems])
+            observed = replace(observed, stops=[*observed.stops, *problems])
             result = judge(RunRecord(evidence, load_crashes(run), observed), checks)
     if result.validity is Validity.VALID and recorded.validity == "INVALID" and consistency is None:
         reason = "the run itself was INVALID: the history or the checkers have changed since then"
@@ -93,13 +93,28 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
     verdict |= {"versions": recorded.versions, "documented": documented}
     if driver is not None and not run.verdict.exists():  # No stored verdict says what the system documents.
         verdict |= documented_fields(driver, result, evidence)
+    has_earlier_rules = run.verdict.exists() and (observed is None or observed.format < FORMAT)
+    if has_earlier_rules and consistency is None:
+        verdict |= _change_of_rules(recorded, result)
     return verdict
+
+
+def _change_of_rules(recorded: RunSummary, result: Result) -> dict[str, Json]:
+    """Return the keys that show both verdicts, if today's rules reject something that the run's own rules did not."""
+    today = result.validity.name
+    warned = {warning.signature.anomaly for warning in recorded.edition_warnings}
+    warned -= {warning.signature.anomaly for warning in result.warnings}
+    if today == recorded.validity or not (warned or result.validity is Validity.INVALID):
+        return {}
+    then = f"{recorded.validity}, with a warning of {', '.join(sorted(warned))}" if warned else recorded.validity
+    sentence = f"the rules have changed since this run: its stored verdict is {then}; by today's rules it is {today}"
+    return {"stored_validity": recorded.validity, "rules_changed": sentence}
 
 
 def _judge_without_observations(
     run: RunDirectory, trial: Trial, evidence: Evidence, checks: Checks, problems: Sequence[Stop]
 ) -> list[Verdict]:
-    """Judge a run that was cut short or is older than release 0.5.0.
+    """Judge a run that was cut short, or stored no observations.
 
     The results that depend on the live cluster are copied from the stored verdict, if there is one. `problems` are the
     reasons why the run's records are incomplete.
@@ -246,5 +261,5 @@ def as_check_result(verdict: dict[str, Json], run: RunDirectory) -> dict[str, Js
         "anomalies": [anomaly for checker in checkers for anomaly in checker["anomalies"]],
         "reason": "; ".join(checker["reason"] for checker in checkers if checker["validity"] == "UNKNOWN"),
         "history": str(run.history),
-        "warnings": [],
+        "warnings": [verdict["rules_changed"]] if "rules_changed" in verdict else [],
     }

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from seatrial.assumptions import Assumption, Check, Edition
+from seatrial.assumptions import Assumption, Check
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.assumed import NOT_TESTED, with_advice
 from seatrial.checkers.base import Evidence
@@ -25,11 +25,10 @@ class StuckStops:
     """The nodes that had to be killed. A stop for which the system may have had a reason is an omission."""
 
     problems: list[Problem] = field(default_factory=list)
-    warnings: list[Problem] = field(default_factory=list)
     omissions: list[Omission] = field(default_factory=list)
 
 
-def stuck_stops(evidence: Evidence, edition: Edition, *, stops_promptly: bool, is_editable: bool = True) -> StuckStops:
+def stuck_stops(evidence: Evidence, *, stops_promptly: bool) -> StuckStops:
     found, faults = StuckStops(), evidence.faults
     stops = [event for event in faults if event.type == "heal" and event.has(Trait.GRACEFUL) and event.bit]
     stuck = [stop for stop in stops if (stop.evidence or {}).get("exceeded_grace_s", 0) >= PROMPT_S]
@@ -41,23 +40,22 @@ def stuck_stops(evidence: Evidence, edition: Edition, *, stops_promptly: bool, i
             otherwise="other nodes were faulty meanwhile" if has_stopped else "no node ever exited on SIGTERM",
             observed=partial(_was_only_fault, stop, grace_s, faults) if has_stopped else lambda: False,
         )
-        check = Check("why a node had to be killed after SIGTERM", assumption, edition=Edition.BASE)
+        check = Check("why a node had to be killed after SIGTERM", assumption)
         may_be_slow = grace_s < ENDLESS_S or not stops_promptly
         if assumption.holds and may_be_slow:
             check = prompt_stops(is_promised=stops_promptly)
-        objection = check.objection()
+        obstacle = check.obstacle()
         if grace_s < ENDLESS_S and (operations := _abandoned_operations(stop, grace_s, evidence)):
             request = " or ".join(sorted(operations))
-            objection = objection or f"{check.summary}, because it may have been finishing a slow {request}"
-        if objection:
-            found.omissions.append(Omission(NOT_TESTED + objection, OmissionKind.ASSUMPTION, check.summary))
+            obstacle = obstacle or f"{check.summary}, because it may have been finishing a slow {request}"
+        if obstacle:
+            found.omissions.append(Omission(NOT_TESTED + obstacle, OmissionKind.ASSUMPTION, check.summary))
             continue
         node = stop.targets[0]
         seen = f"node {node} had not exited {grace_s:g} s after SIGTERM, although other stops completed"
-        message = with_advice(seen, check, edition, is_editable=is_editable)
+        message = with_advice(seen, check)
         killed_ns = min(event.time_ns for event in faults if event.id == stop.id)
-        problem = Problem(signature=Signature(STOP_HANGS), message=message, node=node, time_ns=killed_ns)
-        (found.problems if check.applies_in(edition) else found.warnings).append(problem)
+        found.problems.append(Problem(signature=Signature(STOP_HANGS), message=message, node=node, time_ns=killed_ns))
     return found
 
 

@@ -13,11 +13,11 @@ from typing import Final, NamedTuple
 
 from seatrial.frames import Frame
 from seatrial.harness.cluster.fatal_errors import TRACE_LINE_MAX
-from seatrial.harness.cluster.stack_traces import PYTHON_FRAME, TRACEBACK_LINKS, frame_of, frame_of_error
+from seatrial.harness.cluster.stack_traces import PYTHON_FRAME, frame_of, frame_of_error
 from seatrial.harness.cluster.traces.panics import rust_traces
 from seatrial.harness.cluster.traces.python import python_traces
 from seatrial.harness.cluster.traces.thrown import JAVA_CAUSE, thrown_traces
-from seatrial.harness.cluster.traces.trace import Trace, headline_of
+from seatrial.harness.cluster.traces.trace import headline_of
 from seatrial.text.terminal import without_colors
 
 LOGS: Final = ("stderr.log", "stdout.log")
@@ -47,7 +47,6 @@ class Death:
         errors: The first line of the error, and those of its causes.
         frame: The place of its root cause.
         wrapper: The place of the error itself.
-        former: The error and the place that release 0.6 reported.
         stack: All frames in a traceback of Python.
         is_mixed: Whether its traceback may be mixed with another, so that only its type is certain.
     """
@@ -57,7 +56,6 @@ class Death:
     errors: Sequence[str]
     frame: Frame | None = None
     wrapper: Frame | None = None
-    former: tuple[str, Frame | None] | None = None
     stack: Sequence[Frame] = ()
     is_main: bool = False
     is_mixed: bool = False
@@ -162,7 +160,7 @@ def _parse_rust(offset: int, header: re.Match[str], lines: Sequence[str]) -> Dea
         return None
     error = header["error"] or " ".join(lines[1:2])
     frame = next(rust_traces(lines)).frame
-    return Death(offset=offset, headline=error, errors=[error], frame=frame, former=(error, frame_of_error(lines, 0)))
+    return Death(offset=offset, headline=error, errors=[error], frame=frame)
 
 
 def _parse_java(offset: int, header: re.Match[str], lines: Sequence[str]) -> Death:
@@ -178,7 +176,6 @@ def _parse_java(offset: int, header: re.Match[str], lines: Sequence[str]) -> Dea
         errors=errors,
         frame=frame,
         wrapper=nearest_frame,
-        former=(errors[0], nearest_frame),
         is_main=header["thread"] == "main",
     )
 
@@ -197,13 +194,4 @@ def _parse_python(offset: int, lines: Sequence[str]) -> Death | None:
         frame=trace.frame,
         stack=[frame_of(found) for found in map(PYTHON_FRAME.match, lines[: trace.lines.stop]) if found],
         wrapper=trace.wrapper,
-        former=_former_of_python(lines, trace),
     )
-
-
-def _former_of_python(lines: Sequence[str], trace: Trace) -> tuple[str, Frame | None] | None:
-    """Release 0.6 followed a chain only as far as the first message of several lines."""
-    for number in trace.lines:
-        if lines[number] in trace.errors and "".join(lines[number + 1 : number + 3]) not in TRACEBACK_LINKS:
-            return lines[number], frame_of_error(lines, number)
-    return None

@@ -13,9 +13,8 @@ from enum import Flag, auto
 from functools import partial
 from typing import Final
 
-from seatrial.assumptions import Check, Edition, given_by
+from seatrial.assumptions import Check, given_by
 from seatrial.checkers.recovery_audit import AuditRecord
-from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.trial.live.context import (
     Nothing,
     Obstacle,
@@ -52,17 +51,17 @@ class When(Flag):
 
 CONVERGES: Final = given_by("idle replicas that report their state reach the same one")
 SERVES: Final = given_by("a healed cluster serves the requests that it served before the faults")
-CONVERGENCE: Final = Check("convergence", CONVERGES, edition=Edition.BASE)
-SECOND_CONVERGENCE: Final = Check("convergence after writes", CONVERGES, edition=Edition.BASE)
-INTERRUPTED_WRITES: Final = Check("reads of interrupted writes", SERVES, edition=Edition.BASE)
-LAST_WRITES: Final = Check("reads of the last writes", SERVES, edition=Edition.BASE)
-EACH_NODE: Final = Check("writes through each node", SERVES, edition=Edition.BASE)
-KEYS_IN_USE: Final = Check("writes to keys in use", SERVES, edition=Edition.BASE)
-RETRIES: Final = Check("late retries", given_by("a system with sessions applies a write once"), edition=Edition.BASE)
-OPERATIONS: Final = Check("declared operations", SERVES, edition=Edition.BASE)
-CONSENSUS: Final = Check("consensus", CONVERGES, edition=Edition.BASE)
-FINAL_READS: Final = Check("final reads", SERVES, edition=Edition.BASE)
-FRESH_VALUES: Final = Check("fresh values", SERVES, edition=Edition.BASE)
+CONVERGENCE: Final = Check("convergence", CONVERGES)
+SECOND_CONVERGENCE: Final = Check("convergence after writes", CONVERGES)
+INTERRUPTED_WRITES: Final = Check("reads of interrupted writes", SERVES)
+LAST_WRITES: Final = Check("reads of the last writes", SERVES)
+EACH_NODE: Final = Check("writes through each node", SERVES)
+KEYS_IN_USE: Final = Check("writes to keys in use", SERVES)
+RETRIES: Final = Check("late retries", given_by("a system with sessions applies a write once"))
+OPERATIONS: Final = Check("declared operations", SERVES)
+CONSENSUS: Final = Check("consensus", CONVERGES)
+FINAL_READS: Final = Check("final reads", SERVES)
+FRESH_VALUES: Final = Check("fresh values", SERVES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,7 +182,7 @@ class LiveChecks:
         for obstacle in row.unless:
             if reason := obstacle(self.run):
                 return reason
-        return row.check.reason_against(edition_of(self.run.cluster.driver))
+        return row.check.reason_against()
 
     async def _outcome_of(self, row: Row, obstacle: str) -> str | Nothing:
         """Make one check if possible. Return why it was not made, or "" if it was."""

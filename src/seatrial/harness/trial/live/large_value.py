@@ -7,14 +7,11 @@ number only if the whole value came back, and `trial/judge/large_values` reports
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from seatrial.harness.cluster.additions import Addition, additions_of
 from seatrial.harness.faults.plan import LARGE_VALUE_BYTES
 from seatrial.harness.trial.live.context import RunContext, broken
-from seatrial.harness.trial.live.serving import SILENT_S
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.harness.workloads.generators import LARGE_KEY, LARGE_TIMEOUT_S
 from seatrial.harness.workloads.kv_register import KvWorkload
@@ -53,18 +50,10 @@ async def _offer(run: RunContext, workload: KvWorkload, *, aligns_right: bool) -
 
 
 async def await_other_writes(run: RunContext, workload: KvWorkload) -> None:
-    """Wait for a sign that the large value has not stopped the cluster, before a fault can repair that."""
-    if Addition.WRITE_AFTER_LARGE_VALUE in additions_of(run.cluster.driver):
-        await _require_write(run, workload)
-    elif not run.collected.faults:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(SILENT_S):
-                for _ in range(workload.clients + 1):  # Each client may have had a write in flight.
-                    await run.collected.activity.next_write(SILENT_S)
+    """Offer a small value to one node after another, and end the run unless one accepts it in time.
 
-
-async def _require_write(run: RunContext, workload: KvWorkload) -> None:
-    """Offer a small value to one node after another, and end the run unless one accepts it in time."""
+    This shows that the large value has not stopped the cluster, before a fault can repair that.
+    """
     now, recorder = asyncio.get_running_loop().time, run.collected.recorder
     deadline = now() + run.timeout
     while not broken(run):

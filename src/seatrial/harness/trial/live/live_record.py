@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.output.log_lines import read_logs
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
@@ -17,12 +16,12 @@ from seatrial.harness.trial.judge.sanitizers import with_sanitizers
 
 
 def with_declarations(observed: Observations, driver: Driver) -> Observations:
-    """Add the edition of a system, and the switches that turn off its checks of processes."""
+    """Add the settings with which a system turns off checks."""
+    claims = observed.claims
+    if claims is not None and claims.majority is not None:
+        claims = replace(claims, majority=replace(claims.majority, declared=driver.majority_serves))
     return replace(
-        observed,
-        edition=edition_of(driver),
-        threads_die_at_eof=bool(driver.threads_die_at_eof),
-        stops_promptly=driver.stops_promptly is not False,
+        observed, claims=claims, threads_die_at_eof=driver.threads_die_at_eof, stops_promptly=driver.stops_promptly
     )
 
 

@@ -16,7 +16,6 @@ from typing import Final
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.majority import MajorityRecord, limit_of
 from seatrial.checkers.stops import StopKind
-from seatrial.harness.cluster.additions import majority_serves
 from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
@@ -119,14 +118,8 @@ class LiveRun(Observer):
             self._stop_if_undo_failed(event)
         if event.type == "inject" and self._must_serve:
             self._faults_to_serve.append(event.id)
-            driver = self.cluster.driver
-            limit_s = limit_of(self.run.timeout, driver.failover_time) + collected.holds_s
-            record = MajorityRecord(
-                faults=tuple(self._faults_to_serve),
-                limit_s=limit_s,
-                declared=majority_serves(driver),
-            )
-            collected.note_majority(record)
+            limit_s = limit_of(self.run.timeout, self.cluster.driver.failover_time) + collected.holds_s
+            collected.note_majority(MajorityRecord(faults=tuple(self._faults_to_serve), limit_s=limit_s))
 
     def _stop_if_undo_failed(self, heal: FaultEvent) -> None:
         """End the faults, because the later ones would hit a cluster in an unknown state."""

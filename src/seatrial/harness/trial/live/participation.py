@@ -10,7 +10,6 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.harness.cluster.connectivity import Link
-from seatrial.harness.cluster.driver_edition import edition_of, is_witness
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.faults.plan import FaultPlan
@@ -140,7 +139,7 @@ class ParticipationWatch:
             timeout_s = min(timeout_s, WAIT_AFTER_FAULTS_S)
         seen = await self._observe()
         for share in WAIT_SHARES:
-            if is_cut_short or not seen.is_worth_waiting(edition_of(self._cluster.driver)):
+            if is_cut_short or not seen.is_worth_waiting():
                 break
             await asyncio.sleep(share * timeout_s)
             seen = await self._observe()
@@ -165,7 +164,7 @@ class ParticipationWatch:
 
     def _expects_writes(self, node: int, serving: Collection[int]) -> bool:
         driver = self._cluster.driver
-        if is_witness(driver, node):
+        if node in driver.witnesses:
             return False
         return not (driver.sharded and self.stances.has_only_idle_shards(node, serving))
 

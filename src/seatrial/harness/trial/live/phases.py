@@ -395,7 +395,7 @@ async def _time_is_up(
     in_time = [fault for fault in FaultPlan.from_data(trial.plan).faults if fault.at_us < trial.duration_s * 1e6]
     written = {by_name(fault.kind).name for fault in in_time}
     has_episodes = any(fault.ordered for fault in in_time)
-    is_ordered = has_episodes or (trial.planner == 2 and not trial.plan)
+    is_ordered = has_episodes or (bool(trial.faults) and not trial.plan)
     extension_s = _extension_s(trial)
     # Under the engine, each wake-up changes the execution. Episodes must keep theirs when the shrinker cuts off later
     # ones, so their wake-ups do not depend on the duration.

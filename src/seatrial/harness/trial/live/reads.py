@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from seatrial.assumptions import how_to_set
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.trial.judge.recovery import Part
 from seatrial.harness.trial.live.audit import linearizable
@@ -14,7 +15,7 @@ from seatrial.harness.workloads.base import Converging, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.runner import FinalOutcome, run_final
 
-LEADER_ONLY: Final = 'if only the leader serves reads, set serves = "leader"'
+LEADER_ONLY: Final = "if only the leader serves reads, " + how_to_set("serves", '"leader"')
 READ_BACK_S: Final = 1.0
 FINAL_READS_S: Final = 30.0  # The final reads of a trial get this much longer than the convergence of the replicas.
 DOUBTFUL_PASSES: Final = 2
