@@ -1,4 +1,4 @@
-"""The wheel's build hook: the engine, type stubs for old module names, and optional compilation with mypyc.
+"""The wheel's build hook: the engine, and optional compilation with mypyc.
 
 On Linux with a C compiler, the wheel carries the engine, so that its users need no compiler. SEATRIAL_ENGINE_CC names
 another compiler, such as aarch64-linux-gnu-gcc for arm64. If it is empty, the engine is compiled at its first use.
@@ -59,18 +59,8 @@ def platform_tag(machine: str, is_static: bool) -> str:
     return f"manylinux_2_17_{machine}.musllinux_1_1_{machine}" if is_static else f"linux_{machine}"
 
 
-def write_stubs(package: Path, target: Path) -> None:
-    """Write a stub for each old module name, because type checkers do not run the finder in `former_names`."""
-    names = dict(line.split() for line in (package / "former_names.txt").read_text().splitlines())
-    packages = {old.rpartition(".")[0] for old in names}
-    for old, new in names.items():
-        stub = target / "seatrial" / (old.replace(".", "/") + ("/__init__.pyi" if old in packages else ".pyi"))
-        stub.parent.mkdir(parents=True, exist_ok=True)
-        stub.write_text(f"from seatrial.{new} import *\n")
-
-
 class CompilingHook(BuildHookInterface[Any]):
-    """Adds the engine, the stubs and the extensions to the wheel."""
+    """Adds the engine and the extensions to the wheel."""
 
     PLUGIN_NAME = "custom"
     _built: tempfile.TemporaryDirectory[str] | None = None  # until the wheel is written, or the build has failed
@@ -112,9 +102,6 @@ class CompilingHook(BuildHookInterface[Any]):
         package = source / "seatrial"
         self._built = tempfile.TemporaryDirectory(prefix="seatrial-build-")
         target = Path(self._built.name)
-        write_stubs(package, target / "stubs")
-        for stub in sorted((target / "stubs").rglob("*.pyi")):
-            build_data["force_include"][str(stub)] = str(stub.relative_to(target / "stubs"))
         self._add_engine(source, target / "engine", build_data)
         if not self._is_wanted():
             return

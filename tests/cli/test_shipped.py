@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import sys
-import zipfile
 from pathlib import Path
 
 import pytest
 
 from seatrial import systems
 from seatrial.cli.docs_command import docs_command
-from seatrial.cli.former_pages import FORMER_PAGES
 from seatrial.cli.name_entries import explanations_of
 from seatrial.cli.parser import run_arguments
 from seatrial.inputs import plugins
@@ -55,16 +53,6 @@ def test_the_list_begins_with_the_main_path_and_has_the_steps_of_an_upgrade(caps
     assert "### Upgrading to 0.6.0" in capsys.readouterr().out
 
 
-def test_the_page_names_of_earlier_releases_still_work(capsys: pytest.CaptureFixture[str]) -> None:
-    archives = (DOCS.parent / "tests/released").glob("*.zip")
-    released = {name for archive in archives for name in zipfile.ZipFile(archive).namelist()}
-    names = {name for name in released if name.startswith("docs/") and name.endswith(".md")}
-    assert "docs/how-to.md" in names
-    for name in (*names, *FORMER_PAGES):
-        assert docs_command(name) == 0, name
-        assert capsys.readouterr().out.startswith("# ")
-
-
 def test_the_built_in_systems_are_copied_as_ordinary_files(tmp_path: Path) -> None:
     assert run_arguments(["examples", str(tmp_path)]) == 0
     package = Path(systems.__file__).parent
@@ -80,14 +68,6 @@ def test_a_stored_run_of_a_known_bug_finds_the_driver_that_was_among_the_example
     assert plugins.find(f"{shipped('examples')}/zoo/../redis_with_sentinel.py:Redis").__name__ == "Redis"
     with pytest.raises(plugins.BadExtension, match="there is no file"):
         plugins.find(f"{shipped('examples')}/zoo/redis_with_sentinel.py:Redis")
-
-
-def test_copies_from_earlier_releases_can_import_a_named_system_by_its_former_path() -> None:
-    from seatrial.harness.systems.builtin.apache_kafka import Kafka
-
-    from seatrial.systems import apache_kafka
-
-    assert Kafka is apache_kafka.Kafka
 
 
 def test_only_the_named_examples_are_written(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

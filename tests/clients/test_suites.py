@@ -37,15 +37,6 @@ def test_a_suite_passes_on_etcd(examples, language):
 
 @languages
 @pytest.mark.sampled(1)
-def test_a_passing_suite_says_once_that_the_edition_is_missing(examples, language):
-    system = examples / "raft/raftkv.toml"
-    system.write_text(re.sub(r"(?m)^edition.*", "", system.read_text()))
-    command = {"go": "go test -run OfAllNodes", "rust": "cargo test of_all_nodes"}[language]
-    assert run(language, command, examples / f"raft-tests-{language}").count("has no edition") == 1
-
-
-@languages
-@pytest.mark.sampled(1)
 def test_a_suite_finds_a_planted_mistake(examples, language):
     command = {"go": "go test -run Uncommitted", "rust": "cargo test overwritten"}[language]
     directory = examples / f"raft-tests-{language}"

@@ -20,11 +20,11 @@ def driver_of(directory, text):
 @pytest.mark.parametrize(
     ("table", "line"),
     [
-        ("[endpoints]", 'edition = "0.9"'),
+        ("[endpoints]", 'serves = "all"'),
         ("[environment]  # of each node", "leaderless = true"),
         ("[tunables]", 'default_workloads = ["kv"]'),
         ('[ "files" ]', 'start_timeout = "90s"'),
-        (f"{ENDPOINTS}[client.headers]", 'edition = "0.9"'),
+        (f"{ENDPOINTS}[client.headers]", 'serves = "all"'),
         (
             f'{ENDPOINTS}{SHOW}[operations.add]\npath = "/{{key}}"\n[operations.add.json]',
             "node_count = 3",
@@ -34,6 +34,11 @@ def driver_of(directory, text):
 def test_below_a_table_of_free_names_it_warns(tmp_path, table, line):
     (warning,) = file_warnings_of(driver_of(tmp_path, f"{SYSTEM}{table}\n{line}\n".replace("\n", "\r\n")))
     assert f"s.toml: {line.split()[0]} is below [" in warning and "move it up" in warning
+
+
+@pytest.mark.parametrize("value", ['"0.6"', '"0.9"', '"enterprise"', "0.9"])
+def test_any_edition_is_accepted_and_ignored(tmp_path, value):
+    assert file_warnings_of(driver_of(tmp_path, f"{SYSTEM}edition = {value}")) == []
 
 
 def test_it_stays_an_entry(tmp_path):
@@ -46,19 +51,15 @@ def test_it_stays_an_entry(tmp_path):
     ["[peers]", "[tunables]", "[log_events]", "[lists]", "[companions]", "[lists.all]", '[health]\ncommand = ["true"]'],
 )
 def test_below_other_tables_the_error_gives_the_advice(tmp_path, table):
-    with pytest.raises(ValueError, match=r"edition is below \[.*move it up"):
-        driver_of(tmp_path, f'{SYSTEM}{table}\nedition = "0.9"\n')
-
-
-def test_an_edition_without_quotes_gets_the_advice_too(tmp_path):
-    with pytest.raises(ValueError, match=r"edition is below \[endpoints\].*move it up"):
-        driver_of(tmp_path, f"{SYSTEM}{ENDPOINTS}edition = 0.9\n")
+    with pytest.raises(ValueError, match=r"serves is below \[.*move it up"):
+        driver_of(tmp_path, f'{SYSTEM}{table}\nserves = "all"\n')
 
 
 @pytest.mark.parametrize(
     "text",
     [
-        'environment = { edition = "enterprise" }',
+        'environment = { serves = "all" }',
+        '[environment]\nedition = "0.9"',
         '[environment]\nname = "n"\nstatus = "up"',
         '[health]\ncommand = ["true"]',
         '[tunables]\ndata = ["a"]\n[environment]\nDATA = "{data}"',

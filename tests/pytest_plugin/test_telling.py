@@ -290,7 +290,7 @@ def test_a_pytest_without_such_tests_imports_nothing(pytester: pytest.Pytester) 
             assert cluster == "of somebody else's"
             ours = {name for name in sys.modules if name.split(".")[0] == "seatrial"}
             assert ours <= {
-                "seatrial", "seatrial.former_names", "seatrial.pytest_plugin", "seatrial.pytest_plugin.hooks",
+                "seatrial", "seatrial.pytest_plugin", "seatrial.pytest_plugin.hooks",
         "seatrial.pytest_plugin.options",
             }
         """

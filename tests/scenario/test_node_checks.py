@@ -243,15 +243,10 @@ def test_a_response_that_another_has_overtaken_is_not_recorded():
 
 
 @pytest.mark.parametrize(
-    ("edition", "is_checked", "is_repaired", "fails_in", "warnings"),
-    [
-        (None, True, True, "", 1),
-        (None, True, False, "assert_valid", 1),
-        ("0.7", True, True, "episode", 1),
-        ("0.7", False, True, "", 0),
-    ],
+    ("is_checked", "is_repaired", "fails_in", "warnings"),
+    [(True, True, "episode", 1), (False, True, "", 0)],
 )
-def test_a_test_may_repair_the_cluster_after_an_episode(edition, is_checked, is_repaired, fails_in, warnings):
+def test_a_test_may_repair_the_cluster_after_an_episode(is_checked, is_repaired, fails_in, warnings):
     values = {}
 
     class Registers(Client):
@@ -263,7 +258,6 @@ def test_a_test_may_repair_the_cluster_after_an_episode(edition, is_checked, is_
 
     async def main(_):
         cluster = cluster_with()
-        cluster.driver.edition = edition
         workload = KvWorkload(kind=Registers, open_http=LeanHttp, rate=10, clients=2)
         step = "episode"
         with suppress(CheckFailed):

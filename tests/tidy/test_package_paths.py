@@ -3,12 +3,8 @@
 A mistake in any of these places raises no error; a check just stops applying.
 """
 
-import pkgutil
-
 import pytest
 
-from seatrial.former_names import current_names
-from seatrial.inputs.files import PACKAGE
 from seatrial.simtest.search.coverage import marks_in_code
 
 
@@ -36,15 +32,3 @@ def test_the_late_import_guard_applies_to_every_package_that_runs_cases():
 def test_the_grpc_service_keeps_its_name_on_the_wire():
     generated = pytest.importorskip("seatrial.server.transport.raft_pb2")
     assert generated.DESCRIPTOR.package == "seatrial.raft.v1"
-
-
-def test_each_former_name_leads_to_a_module_and_hides_none():
-    paths = (path.relative_to(PACKAGE.parent).with_suffix("") for path in PACKAGE.rglob("*.py"))
-    modules = {".".join(path.parts).removesuffix(".__init__") for path in paths}
-    assert set(current_names().values()) - modules == set()
-    assert modules & current_names().keys() == set()
-
-
-def test_the_entry_points_of_earlier_installations_resolve():
-    for name in ("seatrial.launcher:main", "seatrial.cli:main", "seatrial.cli:run_arguments"):
-        assert callable(pkgutil.resolve_name(name))

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from json import dumps
 from pathlib import Path
 from typing import Final
 
-from seatrial.cli.former_pages import FORMER_PAGES
 from seatrial.exit_status import print_error
 from seatrial.inputs.files import PACKAGE, shipped
 from seatrial.inputs.suggestions import SHOWN_MAX, nearest
@@ -41,13 +40,10 @@ def _pages() -> dict[str, Path]:
     return pages | {name: shipped(path) for name, path in TEST_LISTS.items()}
 
 
-def _pages_called(name: str, pages: Collection[str]) -> list[str]:
-    """Return the pages that a name stands for. It may omit the directory, or be a name of an earlier release."""
-    if name in pages:
-        return [name]
-    short_names = {full.rpartition("/")[2]: full for full in pages}
-    former = FORMER_PAGES.get(name) or FORMER_PAGES.get(name.rpartition("/")[2])
-    return (former or short_names.get(name, "")).split()
+def _page_called(name: str, pages: Mapping[str, Path]) -> Path | None:
+    """Return the page with this name, which may omit the directory."""
+    by_short_name = {full.rpartition("/")[2]: path for full, path in pages.items()}
+    return pages.get(name) or by_short_name.get(name)
 
 
 def _unknown_name_message(name: str, pages: Collection[str]) -> str:
@@ -82,7 +78,8 @@ def docs_command(page: str | None, *, json: bool = False) -> int:
         print(dumps({"pages": titles}) if json else "\n".join(lines))
         return 0
     name = page.removeprefix("docs/").removesuffix(".md")
-    sections = [pages[full].read_text() for full in _pages_called(name, pages)]
+    found = _page_called(name, pages)
+    sections = [found.read_text()] if found else []
     if "/" not in page and not page.endswith(".md"):
         from seatrial.cli.name_entries import explanations_of  # It imports the drivers and the faults.
 

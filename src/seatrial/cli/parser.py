@@ -37,7 +37,7 @@ RUN_SECTIONS = {
     "Output": "dry_run out verbose json junit lcov view no_bundle allow_code",
     "Search": "repeat budget jobs on shrink until keep_going",
     "Load": "clients rate value_size load_shape read_from",
-    "Faults and checks": "plan fault_duration planner checker unavailability_max convergence_timeout",
+    "Faults and checks": "plan fault_duration checker unavailability_max convergence_timeout",
 }
 SEARCH_SECTIONS = {
     "The usual options": "system time_limit fail_fast out findings seed",
@@ -150,7 +150,7 @@ def run(
         Option(
             help="How the request rate changes: steady keeps it constant; varied adds bursts and quiet periods "
             "around faults; bursts sends requests only around faults. "
-            "Default: varied with --faults, except with --planner 1 and no --fault-duration."
+            "Default: varied with --faults."
         ),
     ] = None,
     consistency: Annotated[
@@ -173,13 +173,6 @@ def run(
     fault_duration: Annotated[
         str | None,
         Option(help="The range of fault durations, e.g. 2s-20s. Default: based on the system's failover time."),
-    ] = None,
-    planner: Annotated[
-        int | None,
-        Option(
-            help="How faults are scheduled: 1 injects one fault after another; 2 injects short sequences of "
-            "related faults, some triggered by events. Default: 2."
-        ),
     ] = None,
     plan: Annotated[
         Path | None, Option(help="A TOML or JSON file that schedules faults, in addition to --faults.")
@@ -231,7 +224,6 @@ def run(
     no_bundle: Annotated[
         bool, Option("--no-bundle", help="With --env exact, neither pack a failure's programs nor replay packed ones.")
     ] = False,
-    one_of_many: Annotated[bool, Option("--one-of-many", help="", hidden=True)] = False,  # It has no effect.
     allow_code: AllowBundle = False,
     verbose: Verbose = False,
     json: Json = False,

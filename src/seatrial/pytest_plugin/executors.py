@@ -18,14 +18,13 @@ import asyncio
 import inspect
 import traceback
 from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from seatrial import scenario
 from seatrial.harness.cluster.errors import DeadlineExceeded
-from seatrial.harness.scripted.waiting import WaitTimeout, eventually
 from seatrial.pytest_plugin.coverage_support import is_measured
 from seatrial.pytest_plugin.sync_bridge import TestLoop, WithoutAwait
 
@@ -36,7 +35,6 @@ if TYPE_CHECKING:
 FRAMES_SHOWN = 6
 CLOSE_TIMEOUT_S = 30.0
 LOOK_TIMEOUT_S = 5.0
-CRASH_WAIT_S = 2.0
 
 Start = Callable[[], Coroutine[Any, Any, Any]]
 
@@ -64,10 +62,6 @@ class Executor:
     def sample_statuses(self) -> None:
         """Query and record every node's status."""
         raise NotImplementedError
-
-    def await_crash(self) -> bool:
-        """Return whether a node has crashed. A real node gets some time, since its clients notice a crash first."""
-        return self.cluster.node_checks.has_crashed()
 
     def beside(self) -> None:
         """Keep real processes' event loop running in the background. Call this before synchronous test code runs."""
@@ -162,12 +156,6 @@ class LocalExecutor(Executor):
         if not self._is_closed:
             self._loop.run(self.cluster.sample_statuses())
 
-    def await_crash(self) -> bool:
-        if not self._is_closed:
-            with suppress(WaitTimeout):
-                self._loop.call(eventually(self.cluster.node_checks.has_crashed, CRASH_WAIT_S))
-        return super().await_crash()
-
     def close(self) -> None:
         self._is_closed = True
         try:
@@ -204,14 +192,10 @@ def _overdue(coroutine: Coroutine[Any, Any, Any], timeout_s: float) -> str:
 
 @dataclass(slots=True, kw_only=True)
 class Running:
-    """The state of a running test. `executor` is set when the `cluster` fixture is set up.
-
-    `new_call` names a call in the test's body at which releases before 0.8.0 skipped it (see `former_skips`).
-    """
+    """The state of a running test. `executor` is set when the `cluster` fixture is set up."""
 
     wanted: ClusterRequest
     directory: Path
     keep: bool
     executor: Executor | None = None
     failed: bool = False
-    new_call: str = ""

@@ -22,8 +22,8 @@ import pytest
 from _pytest.runner import runtestprotocol
 
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.drivers.notices import notices_about
-from seatrial.pytest_plugin import former_skips, notices
+from seatrial.harness.drivers.notices import file_warnings_of
+from seatrial.pytest_plugin import notices
 from seatrial.pytest_plugin.artifacts import leave_behind
 from seatrial.pytest_plugin.executors import Executor, Running, TestDeadlineExceeded, open_executor
 from seatrial.pytest_plugin.hang_detector import BESIDE, REAL
@@ -34,7 +34,7 @@ from seatrial.pytest_plugin.shared_cluster import SHARED, SharedCluster
 from seatrial.pytest_plugin.unawaited import nothing_forgotten
 from seatrial.scenario import NotSupported
 from seatrial.sim.sandbox import SimEscape
-from seatrial.text.terminal import printable, printable_line
+from seatrial.text.terminal import printable_line
 
 FIXTURE_TIMEOUT_S: Final = 60.0
 
@@ -104,8 +104,7 @@ def _run_test(item: pytest.Function, running: Running) -> None:
         if item.cls is not None and issubclass(item.cls, unittest.TestCase):
             _run_unittest(item)
         else:
-            with _noting_new_calls(item, running):
-                item.ihook.pytest_pyfunc_call(pyfuncitem=item)
+            item.ihook.pytest_pyfunc_call(pyfuncitem=item)
     except NotSupported as refused:
         if running.wanted.system_chosen:
             pytest.skip(str(refused))
@@ -130,29 +129,6 @@ def _run_test(item: pytest.Function, running: Running) -> None:
         _report_warning(item, printable_line(text))
     checks.edition_warnings.clear()
     checks.live_records.clear()
-
-
-@contextmanager
-def _noting_new_calls(item: pytest.Item, running: Running) -> Iterator[None]:
-    """Set `running.new_call`. A call in a fixture does not count, because it has never skipped a test."""
-    assert running.executor is not None
-    cluster, shared = running.executor.cluster, item.stash.get(SHARED, None)
-    members, cluster._new_call = cluster.nodes, ""
-    try:
-        yield
-    finally:
-        running.new_call = running.executor.cluster._new_call  # Hypothesis gives each example another cluster.
-        if shared is not None and running.new_call and cluster.nodes != members:
-            shared.membership_call = "cluster.members in an earlier test"
-
-
-def _skip_without_edition(report: pytest.TestReport, item: pytest.Item, error: BaseException | None) -> None:
-    running, shared = item.stash[RUNNING], item.stash.get(SHARED, None)
-    call = running.new_call or (shared.membership_call if shared else "")
-    if call and running.executor and former_skips.needs_edition(running.wanted, running.executor, error):
-        _report_warning(item, printable(former_skips.skip(report, item, call, error)))
-        notices.attach(report, [printable_line(former_skips.notice_of(item))])
-        running.executor.cluster.node_checks.have_failed = True  # A shared cluster is then replaced.
 
 
 def _report_warning(item: pytest.Item, text: str) -> None:
@@ -226,7 +202,7 @@ def provide_executor(item: pytest.Item) -> Iterator[Executor]:
     except CannotRunHere as error:
         pytest.skip(str(error))
     if shared is not None:
-        shared.executor, shared.has_failed, shared.membership_call = executor, False, ""
+        shared.executor, shared.has_failed = executor, False
     try:
         yield executor
     finally:
@@ -316,9 +292,7 @@ def complete(report: pytest.TestReport, item: pytest.Item, error: BaseException 
         _add_property(report, item, "trace", digest)
     if report.when == "setup" and running.executor is not None and not running.wanted.runs_in.is_simulated:
         cluster = running.executor.cluster
-        notices.attach(report, map(printable_line, [*notices_about(cluster.driver), *cluster.start_notes]))
-    if report.failed:
-        _skip_without_edition(report, item, error)
+        notices.attach(report, map(printable_line, [*file_warnings_of(cluster.driver), *cluster.start_notes]))
     if not report.failed and not (running.keep and report.when == "call" and report.passed):
         return
     running.failed = running.failed or report.failed

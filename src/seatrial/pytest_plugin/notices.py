@@ -1,4 +1,4 @@
-"""The lines at the end of pytest's output about checks that did not count, such as those of a later edition.
+"""The lines at the end of pytest's output about a system's description and the start of its cluster.
 
 They travel on the reports, so they also arrive from the workers of xdist and from a test under the engine.
 """

@@ -33,14 +33,13 @@ class SharedCluster:
     """A cluster that several tests share.
 
     `is_over` is true if the cluster must be replaced before the next test. `has_failed` is true if one of its tests
-    failed. `membership_call` is the `Running.new_call` of an earlier test that has changed its members.
+    failed.
     """
 
     fixture: pytest.FixtureDef[Any]
     executor: Executor | None = None
     is_over: bool = False
     has_failed: bool = False
-    membership_call: str = ""
 
     def set_up(self, item: pytest.Item) -> None:
         """Prepare the shared cluster for a test, before the test's fixtures are set up.

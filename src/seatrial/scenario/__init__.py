@@ -20,19 +20,9 @@ if TYPE_CHECKING:
     from seatrial.harness.environments.simulated.preload import warm
     from seatrial.scenario.simulation import Simulation, simulated
 
-# The names that older releases used.
-NotHere = NotSupported
-NeverSo = WaitTimeout
-NotDone = OperationError
-BrokenPromise = InvariantViolation
-
 __all__ = [
-    "BrokenPromise",
     "CheckFailed",
     "InvariantViolation",
-    "NeverSo",
-    "NotDone",
-    "NotHere",
     "NotSupported",
     "OperationError",
     "Refused",

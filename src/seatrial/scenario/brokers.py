@@ -2,7 +2,7 @@
 
 The codec and connections are aiokafka's, so the tester shares no code with the system under test.
 
-Invariant: `NotDone.definite` reports whether a request can have reached a broker. A connection with a timed-out
+Invariant: `AttemptFailed.definite` reports whether a request can have reached a broker. A connection with a timed-out
 request is closed, so that no later request waits behind it.
 """
 
@@ -28,7 +28,7 @@ from seatrial.harness.workloads.kafka.aiokafka_clients import (
 )
 from seatrial.harness.workloads.kafka.security import ANYBODY, Servers, for_aiokafka
 from seatrial.scenario.recording_cluster import RecordedCluster
-from seatrial.scenario.retries import NotDone
+from seatrial.scenario.retries import AttemptFailed
 
 CLIENT_ID: Final = "seatrial-scenario"
 CONTROL_S: Final = 1.5  # timeout for metadata and for connecting
@@ -57,7 +57,7 @@ class Brokers:
     async def client(self, via: int | None = None, *, renew: bool = False) -> AIOKafkaClient:
         """Return a Kafka client that gets its metadata from the node `via`, or from any node if `via` is None.
 
-        Clients are cached. With `renew`, a cached client refreshes its metadata first. Raises NotDone.
+        Clients are cached. With `renew`, a cached client refreshes its metadata first. Raises AttemptFailed.
         """
         try:
             async with asyncio.timeout(CONTROL_S):
@@ -69,7 +69,7 @@ class Brokers:
                 return client
         except CLIENT_ERRORS as error:
             whom = "any node" if via is None else f"node {via}"
-            raise NotDone(f"no connection to {whom}: {format_error(error)}", definite=True) from error
+            raise AttemptFailed(f"no connection to {whom}: {format_error(error)}", definite=True) from error
 
     async def _opened(self, via: int | None) -> AIOKafkaClient:
         nodes = self._cluster.running() if via is None else (via,)
@@ -91,22 +91,24 @@ class Brokers:
         return other
 
     async def leader(self, client: AIOKafkaClient, partition: int) -> int:
-        """Return the partition's leader according to the client's metadata. Raises NotDone."""
+        """Return the partition's leader according to the client's metadata. Raises AttemptFailed."""
         place = TopicPartition(self._topic, partition)
         if client.cluster.leader_for_partition(place) in (None, -1):
             try:
                 async with asyncio.timeout(CONTROL_S):
                     await client.force_metadata_update()
             except CLIENT_ERRORS as error:
-                raise NotDone(f"no node reported the leader of {place.topic}/{partition}", definite=True) from error
+                raise AttemptFailed(
+                    f"no node reported the leader of {place.topic}/{partition}", definite=True
+                ) from error
         if (leader := client.cluster.leader_for_partition(place)) in (None, -1):
-            raise NotDone(f"no leader of {place.topic}/{partition} is known", definite=True)
+            raise AttemptFailed(f"no leader of {place.topic}/{partition} is known", definite=True)
         return int(leader)
 
     async def send(self, node: int, request: Any, seconds: float, *, client_id: str = CLIENT_ID) -> Any:
         """Send a Kafka request to a node, and wait up to `seconds` for its response.
 
-        Raises NotDone on failure. Its `definite` attribute is true if the request was never sent.
+        Raises AttemptFailed on failure. Its `definite` attribute is true if the request was never sent.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
@@ -114,14 +116,16 @@ class Brokers:
             async with asyncio.timeout(min(seconds, CONTROL_S)):
                 connection = await self._connection(node, client_id)
         except CLIENT_ERRORS as error:
-            raise NotDone(f"node {node} does not accept connections: {format_error(error)}", definite=True) from error
+            raise AttemptFailed(
+                f"node {node} does not accept connections: {format_error(error)}", definite=True
+            ) from error
         try:
             async with asyncio.timeout_at(deadline):
                 return await connection.send(request)
         except CLIENT_ERRORS as error:
             self._connections.pop((node, client_id), None)
             connection.close()
-            raise NotDone(f"node {node}: {format_error(error)}", definite=False) from error
+            raise AttemptFailed(f"node {node}: {format_error(error)}", definite=False) from error
 
     async def _connection(self, node: int, client_id: str) -> AIOKafkaConnection:
         known = self._connections.get((node, client_id))

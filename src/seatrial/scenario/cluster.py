@@ -21,9 +21,7 @@ from seatrial.applications.requests.findings import judge_exploration, ways_name
 from seatrial.applications.shape import Expect, Identify, Results, Shape, as_topics
 from seatrial.applications.topic_reader import records_in
 from seatrial.checkers.base import Evidence, Validity, Verdict
-from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.status import StatusByNode, is_led
 from seatrial.harness.environments.registry import ENVIRONMENTS
@@ -71,10 +69,6 @@ class ScenarioCluster(RecordedCluster):
         history: The recorded operations, to which a test can add its own.
         variables: The connection strings by environment variable, such as DATABASE_URL.
     """
-
-    def __init_subclass__(cls, **settings: Any) -> None:
-        super().__init_subclass__(**settings)
-        sync_renamed_methods(cls, {"look": "sample_statuses", "hear": "record_messages"})
 
     def __init__(self, inner: Cluster, surroundings: EnvironmentOps, *, seed: int, journal: Path | None = None) -> None:
         super().__init__(inner, surroundings, seed=seed)
@@ -176,7 +170,6 @@ class ScenarioCluster(RecordedCluster):
             clients=clients,
             open_http=open_http,
             driver=self.driver,
-            edition=edition_of(self.driver),
         )
         workload = registry.create(name, settings, rate=rate, **arguments)
         if isinstance(workload, KvWorkload):
@@ -485,8 +478,7 @@ class ScenarioCluster(RecordedCluster):
         Raises:
             ValueError: These faults and this cluster have no such episode. The message lists those that they have.
             NotSupported: This cluster does not support one of its faults.
-            CheckFailed: The cluster failed that check. Without `edition = "0.7"`, a cluster that has merely not
-                recovered gives a warning instead, and `assert_valid` checks it again.
+            CheckFailed: The cluster failed that check.
         """
         __tracebackhide__ = True
         seed = self.rng.child(f"episode {len(self.records.faults)}").integer(0, 1 << 32)
@@ -665,10 +657,6 @@ class ScenarioCluster(RecordedCluster):
                 )
                 for one in await self.sent_messages()
             ]
-
-    # Their names in older releases.
-    look = sample_statuses
-    hear = record_messages
 
     def last_state(self) -> dict[int, str]:
         """Describe each node's process and its last reported status of each group, without querying it."""

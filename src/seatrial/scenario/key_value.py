@@ -28,7 +28,7 @@ from seatrial.harness.workloads.kv_client import MISMATCH
 from seatrial.history import Json, OpType
 from seatrial.scenario.key_value_protocols import ABSENT, PROTOCOLS, Consistency, KeyValueProtocol, Session
 from seatrial.scenario.recording_cluster import RecordedCluster
-from seatrial.scenario.retries import NotDone, until_done
+from seatrial.scenario.retries import AttemptFailed, until_done
 from seatrial.scenario.stored_values import json_in
 from seatrial.scenario.system_client import Rejected, SystemClient
 
@@ -235,8 +235,8 @@ class KeyValue:
             if not seen:
                 try:
                     found = await protocol.read(http, base, key, "linearizable", seconds)
-                except NotDone as error:
-                    raise NotDone(str(error), definite=True) from error  # nothing was written yet
+                except AttemptFailed as error:
+                    raise AttemptFailed(str(error), definite=True) from error  # nothing was written yet
                 if json_in(found.text) != old:
                     return False, node
                 seen.append(ABSENT if found.version is None else found.version)
@@ -247,7 +247,7 @@ class KeyValue:
             # applied either.
             seen.clear()
             session = self._next_session(client, protocol)
-            raise NotDone("the key changed between the read and the write", definite=True)
+            raise AttemptFailed("the key changed between the read and the write", definite=True)
 
         return await self._perform(client, request, attempt, timeout, retries)
 
@@ -324,7 +324,7 @@ class KeyValue:
             node = self._node(request.node, first + turn)
             try:
                 return await attempt(client.http, node, seconds)
-            except NotDone as error:
+            except AttemptFailed as error:
                 self._failed_node = node
                 reason = str(error).removeprefix(f"node {node}: ")
                 raise type(error)(f"node {node}: {reason}", definite=error.definite or is_read) from error
@@ -351,7 +351,7 @@ class KeyValue:
             return pinned
         running = self._cluster.running()
         if not running:
-            raise NotDone("no node is running", definite=True)
+            raise AttemptFailed("no node is running", definite=True)
         if self._protocol is None:  # The client stays with a node that serves, because the others may all refuse.
             return next((node for node in running if node > self._failed_node), running[0])
         return running[turn % len(running)]

@@ -1,7 +1,7 @@
 """The key-value protocols that scenarios support: the built-in HTTP API and etcd's JSON gateway.
 
-Each call is one attempt on the node whose URL is `base`. It raises NotDone if the exchange failed, with `definite` if
-it cannot have had an effect, and Refused if the system rejects the request permanently.
+Each call is one attempt on the node whose URL is `base`. It raises AttemptFailed if the exchange failed, with
+`definite` if it cannot have had an effect, and Refused if the system rejects the request permanently.
 
 `write` deletes the key if `text` is None. If the key's version differs from a given `version`, it changes nothing and
 returns False.
@@ -19,7 +19,7 @@ from seatrial.harness.scripted.errors import NotSupported, Refused
 from seatrial.harness.workloads import kv_api
 from seatrial.harness.workloads.etcd.gateway import EtcdError, decode, encode, post, put_of
 from seatrial.harness.workloads.http_outcomes import NEVER_SENT, REFUSALS
-from seatrial.scenario.retries import NotDone
+from seatrial.scenario.retries import AttemptFailed
 
 Consistency: TypeAlias = Literal["linearizable", "lease", "stale"]
 # (client ID, sequence). The server applies a write with the same pair only once.
@@ -74,7 +74,7 @@ async def _send(
             http, method, base, key, parameters=query, content=body, headers=headers, timeout_s=limit_s
         )
     except TimeoutError as error:
-        raise NotDone(f"no response within {timeout_s:g} s", definite=False) from error
+        raise AttemptFailed(f"no response within {timeout_s:g} s", definite=False) from error
     except httpx.HTTPError as error:
         raise _failed(error) from error
 
@@ -82,7 +82,7 @@ async def _send(
 def _require_success(response: Any) -> None:
     if response.status_code != 200:
         text, definite = kv_api.read_error(response)
-        raise Refused(text) if response.status_code in REFUSALS else NotDone(text, definite=definite)
+        raise Refused(text) if response.status_code in REFUSALS else AttemptFailed(text, definite=definite)
 
 
 class EtcdApi:
@@ -125,8 +125,8 @@ KeyValueProtocol: TypeAlias = OwnApi | EtcdApi
 PROTOCOLS: Final[Mapping[str, KeyValueProtocol]] = {"own": OwnApi(), "etcd": EtcdApi()}
 
 
-def _failed(error: BaseException) -> NotDone | Refused:
+def _failed(error: BaseException) -> AttemptFailed | Refused:
     if isinstance(error, EtcdError):
-        return NotDone(str(error), definite=error.definite) if error.passing else Refused(str(error))
+        return AttemptFailed(str(error), definite=error.definite) if error.passing else Refused(str(error))
     text = f"{type(error).__name__}: {error}".rstrip(": ")
-    return NotDone(text, definite=isinstance(error, NEVER_SENT))
+    return AttemptFailed(text, definite=isinstance(error, NEVER_SENT))

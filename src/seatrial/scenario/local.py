@@ -15,7 +15,6 @@ from typing import Any
 import httpx
 
 from seatrial.env import Clock, RealClock, Rng
-from seatrial.harness.cluster.driver_edition import has_members_api
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.local.cluster import ProcessCluster
@@ -133,7 +132,7 @@ class LocalOps:
         return f"{kind} of {path.name}"
 
     async def add_node(self, node: int, members: Collection[int] = ()) -> dict[str, str]:
-        if not has_members_api(self._cluster.driver):
+        if not self._cluster.driver.has_members_api:
             if self._cluster.make_places is None:
                 raise NotSupported("a node cannot be added to a Compose or Maelstrom project, or beside companions")
             await self._cluster.add_peer(node, members)

@@ -36,7 +36,7 @@ from seatrial.harness.workloads.kafka.outcomes import REFUSED_BEFORE_APPEND
 from seatrial.history import OpType
 from seatrial.scenario.brokers import CLIENT_ID, Brokers
 from seatrial.scenario.recording_cluster import RecordedCluster
-from seatrial.scenario.retries import NotDone, until_done
+from seatrial.scenario.retries import AttemptFailed, until_done
 
 Value: TypeAlias = int | str | bytes
 ATTEMPT_S: Final = 1.5
@@ -278,7 +278,7 @@ class Log:
         with records.operation(records.recorder.new_client(), poll) as operation:
             try:
                 answer = await self._brokers.send(via, request, timeout, client_id=reader + demand)
-            except NotDone as error:
+            except AttemptFailed as error:
                 raise Unavailable(
                     f"the fetch of {poll.key} from offset {offset} failed at node {via}: {error}", definite=True
                 ) from error
@@ -326,7 +326,7 @@ class Log:
         if via is not None:
             try:
                 answer = await self._brokers.send(via, MetadataRequest([self.topic]), timeout)
-            except NotDone as error:
+            except AttemptFailed as error:
                 raise Unavailable(
                     f"node {via} could not name the leader of {self.topic}/{partition}: {error}", definite=True
                 ) from error
@@ -379,9 +379,9 @@ class Log:
             try:
                 return await self._read_once(client, partition, start, via, seconds, from_leader=from_leader)
             except Incomplete as error:
-                raise NotDone(str(error), definite=True) from error
+                raise AttemptFailed(str(error), definite=True) from error
             except CLIENT_ERRORS as error:
-                raise NotDone(format_error(error), definite=True) from error
+                raise AttemptFailed(format_error(error), definite=True) from error
 
         with records.operation(number, Request(f=f, key=key, node=via)) as operation:
             found, node = await until_done(f"{f} of {key}", attempt, timeout=timeout, attempt_s=READ_ATTEMPT_S)
@@ -443,17 +443,19 @@ class Log:
                     leaders.add(await self._brokers.leader(client, partition))
                     ends = {leader: await high_watermark(client, leader, place) for leader in sorted(leaders)}
             except (Incomplete, Unavailable, *CLIENT_ERRORS) as error:
-                raise NotDone(format_error(error), definite=True) from error
+                raise AttemptFailed(format_error(error), definite=True) from error
             if len(set(ends.values())) > 1:
                 seen = ", ".join(f"{end} on node {leader}" for leader, end in ends.items())
-                raise NotDone(f"several nodes are named as the leader, and their logs end at {seen}", definite=True)
+                raise AttemptFailed(
+                    f"several nodes are named as the leader, and their logs end at {seen}", definite=True
+                )
 
         await until_done(f"leader of {self.topic}/{partition}", attempt, timeout=timeout, attempt_s=READ_ATTEMPT_S)
 
     # -- one attempt
 
     async def _produce(self, node: int, partition: int, batch: bytes, seconds: float) -> int:
-        """Send one Produce request and return the base offset. Raises NotDone or Refused."""
+        """Send one Produce request and return the base offset. Raises AttemptFailed or Refused."""
         request = ProduceRequest(None, -1, max(1, int(seconds * 1000)), [(self.topic, [(partition, batch)])])
         answer = await self._brokers.send(node, request, seconds)
         _, error_code, offset, *_ = answer.topics[0][1][0]
@@ -461,7 +463,7 @@ class Log:
         if error_code in REFUSED:
             raise Refused(f"node {node} rejected the request: {name}")
         if error_code:
-            raise NotDone(f"node {node} returned the error {name}", definite=error_code == NOT_ENOUGH_REPLICAS)
+            raise AttemptFailed(f"node {node} returned the error {name}", definite=error_code == NOT_ENOUGH_REPLICAS)
         return int(offset)
 
     async def _producer(self, appender: _Appender) -> tuple[int, int]:
@@ -469,11 +471,11 @@ class Log:
             node = (await self._brokers.client()).get_random_node()
             try:
                 answer = await self._brokers.send(node, InitProducerIdRequest(None, 0), ATTEMPT_S)
-            except NotDone as error:  # no record was sent yet
-                raise NotDone(f"could not get a producer id: {error}", definite=True) from error
+            except AttemptFailed as error:  # no record was sent yet
+                raise AttemptFailed(f"could not get a producer id: {error}", definite=True) from error
             if answer.error_code:
                 code = for_code(answer.error_code).__name__
-                raise NotDone(f"could not get a producer id: node {node} returned {code}", definite=True)
+                raise AttemptFailed(f"could not get a producer id: node {node} returned {code}", definite=True)
             appender.producer = answer.producer_id, answer.producer_epoch
         return appender.producer
 

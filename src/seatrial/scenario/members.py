@@ -20,12 +20,11 @@ from typing import Any
 import httpx
 
 from seatrial.harness.cluster.driver import operations_lack, options_lack
-from seatrial.harness.cluster.driver_edition import has_members_api
 from seatrial.harness.faults.base import start_again
 from seatrial.harness.faults.membership import add_member, change_members
 from seatrial.harness.scripted.errors import NotSupported, Refused, Unavailable
 from seatrial.scenario.recording_cluster import RecordedCluster
-from seatrial.scenario.retries import NotDone, until_done
+from seatrial.scenario.retries import AttemptFailed, until_done
 
 MEMBERS = "/api/v1/members"
 TIMEOUT_S = 20.0
@@ -39,7 +38,7 @@ class Members:
 
     def __init__(self, cluster: RecordedCluster) -> None:
         self._cluster = cluster
-        self._has_api = has_members_api(cluster.driver)
+        self._has_api = cluster.driver.has_members_api
         self._http: Any = None
 
     async def status(self, *, via: int | None = None, timeout: float = TIMEOUT_S) -> dict[str, Any]:
@@ -313,11 +312,6 @@ class Members:
         driver = self._cluster.driver
         if reason := operations_lack(driver, "membership") or options_lack(driver, "membership"):
             raise NotSupported(reason)
-        self._note_call()
-
-    def _note_call(self) -> None:
-        if self._cluster.system != "own":
-            self._cluster._new_call = "cluster.members"
 
     # -- requests
 
@@ -363,7 +357,7 @@ class Members:
         async def attempt(turn: int, seconds: float) -> dict[str, Any]:
             running = self._cluster.running() if via is None else (via,)
             if not running:
-                raise NotDone("no node is running", definite=True)
+                raise AttemptFailed("no node is running", definite=True)
             node = running[turn % len(running)]
             try:
                 async with asyncio.timeout(seconds):
@@ -372,7 +366,7 @@ class Members:
                         method, url, params=parameters, content=content, headers=headers
                     )
             except (TimeoutError, httpx.HTTPError) as error:
-                raise NotDone(f"node {node}: {type(error).__name__}: {error}", definite=False) from error
+                raise AttemptFailed(f"node {node}: {type(error).__name__}: {error}", definite=False) from error
             answer: dict[str, Any] = response.json()
             if response.status_code < 300:
                 return answer
@@ -380,7 +374,7 @@ class Members:
             text = f"node {node}: HTTP {response.status_code} {code} {answer.get('error', '')}"
             text = text.replace("  ", " ").rstrip()
             if response.status_code >= 500 or code in passing:
-                raise NotDone(text, definite=answer.get("definite") is True)
+                raise AttemptFailed(text, definite=answer.get("definite") is True)
             raise Refused(text, code=code)
 
         return await until_done(f"{method} {path}", attempt, timeout=timeout, attempt_s=ATTEMPT_S, retries=retries)
@@ -394,7 +388,6 @@ class Members:
             raise NotSupported(
                 f"{self._cluster.system} supports only add, remove and replace, without learners; use system builtin"
             )
-        self._note_call()
 
 
 def _states(report: Mapping[str, Any]) -> dict[int, str]:

@@ -81,7 +81,6 @@ class RecordedCluster(Cluster):
         self._last_status: dict[int, tuple[NodeStatus, ...]] = {}
         self._status_changes: Counter[int] = Counter()
         self._digest_queries: Counter[int] = Counter()  # those in flight, by node
-        self._new_call = ""  # the last call of `kv` or `members` that this system did not support before release 0.8.0
         self._damaged: set[int] = set()  # These nodes may refuse to run.
         self._failed_starts: set[Incarnation] = set()  # The test has received their exits as errors.
         self._restarted: set[Incarnation] = set()  # The test knew that these had ended, because it started their nodes.

@@ -16,7 +16,7 @@ from seatrial.harness.scripted.waiting import PAUSE_S, PAUSE_S_MAX
 T = TypeVar("T")
 
 
-class NotDone(Exception):
+class AttemptFailed(Exception):
     """An attempt did not complete. `definite` means that it had no effect."""
 
     def __init__(self, message: str, *, definite: bool) -> None:
@@ -36,7 +36,7 @@ async def until_done(
     """Call `attempt(number, seconds)` until it succeeds, and return its result.
 
     `number` counts the attempts from 0, and `seconds` is that attempt's time limit. An attempt is retried only if it
-    raises NotDone.
+    raises AttemptFailed.
 
     Args:
         what: The operation's name, for error messages.
@@ -65,7 +65,7 @@ async def until_done(
                     definite=False,
                 ) from error
             raise Refused(f"{what}: {error}", code=error.code) from error
-        except NotDone as error:
+        except AttemptFailed as error:
             attempts += 1
             if loop.time() >= begun + seconds:
                 attempt_s *= 2

@@ -23,14 +23,14 @@ from seatrial.harness.workloads.kv_client import MISMATCH
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.history import OpType
 from seatrial.scenario.recording_cluster import RecordedCluster
-from seatrial.scenario.retries import NotDone
+from seatrial.scenario.retries import AttemptFailed
 from seatrial.scenario.stored_values import StoredValues
 
 NOT_ALLOWED: Final = 405
 METHODS: Final = {"delete": "delete", "cas": "compare-and-set"}  # the optional ones, with their names in messages
 
 
-class Rejected(NotDone):
+class Rejected(AttemptFailed):
     """A node has responded with an error that does not say whether the write had an effect, as some followers do."""
 
 
@@ -85,7 +85,6 @@ class SystemClient:
 
     async def require(self, operation: str) -> None:
         """Raise NotSupported if the client lacks this operation."""
-        self._cluster._new_call = "cluster.kv"
         kind = (await self.prepare()).kind
         if operation in METHODS and kind is not None and not hasattr(kind, operation):
             raise NotSupported(
@@ -94,7 +93,7 @@ class SystemClient:
             )
 
     async def perform(self, request: Request, node: int, seconds: float) -> Completion:
-        """Make one attempt, and return it if it succeeded or a comparison failed. Raises NotDone or Refused."""
+        """Make one attempt, and return it if it succeeded or a comparison failed. Raises AttemptFailed or Refused."""
         workload = (await self.prepare()).with_timeout(seconds)
         endpoints = [*self._endpoints()]
         if node not in self._cluster.nodes:  # A test may address a node that it has removed.
@@ -114,4 +113,4 @@ class SystemClient:
         if completion.type is OpType.FAIL and completion.http_status in REFUSALS and workload.kind is None:
             raise Refused(error)
         is_definite = completion.type is OpType.FAIL
-        raise (Rejected if completion.is_refusal and not is_definite else NotDone)(error, definite=is_definite)
+        raise (Rejected if completion.is_refusal and not is_definite else AttemptFailed)(error, definite=is_definite)

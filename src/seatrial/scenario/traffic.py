@@ -18,12 +18,10 @@ from dataclasses import asdict, dataclass
 from itertools import pairwise
 from statistics import median
 
-from seatrial.assumptions import Check, Edition, given_by
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
-from seatrial.harness.cluster.driver_edition import edition_of, has_members_api
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.scripted.errors import CheckFailed, NotSupported, Unavailable
@@ -51,12 +49,6 @@ from seatrial.scenario.recording_cluster import RecordedCluster
 FINAL_TIMEOUT_S = 30.0
 RECOVERED_OPERATIONS = 5
 LONGER_WAIT = "raise the timeout of assert_valid if the system is only slow"
-UNAIDED_RECOVERY = Check(
-    "recovery from an episode",
-    given_by("the cluster recovers from an episode without any further step of the test"),
-    edition=Edition.V0_7,
-    switch="pass check=False to cluster.episode",
-)
 REPAIRABLE = (StopKind.OUTAGE, StopKind.NOT_CONVERGED)  # by a step of the test, such as unsealing a store
 
 
@@ -196,7 +188,7 @@ class Traffic:
         self._nodes.demand_no_crash()  # A crash explains more than the reads that fail after it.
         run, collected = self._live.run, self._live.collected
         run.timeout = timeout
-        if not has_members_api(self._cluster.driver):  # Its removed nodes were stopped.
+        if not self._cluster.driver.has_members_api:  # Its removed nodes were stopped.
             run.endpoints = endpoints_of(self._cluster)
         collected.withdraw(StopKind.READS_UNANSWERED)  # An earlier call has raised these, and the reads are repeated.
         if run.is_healed():
@@ -290,26 +282,12 @@ class Traffic:
         if not collected.stops:
             return
         self._nodes.demand_no_crash()
-        is_repairable = collected.stops == collected.stops_of(*REPAIRABLE)
-        if is_repairable and not UNAIDED_RECOVERY.applies_in(edition_of(self._cluster.driver)):
-            self._leave_recovery_to_the_test()
-            return
         try:
             self._nodes.demand_valid_run(self._live.checks, ())
         except CheckFailed as failure:
-            if is_repairable:
-                failure.add_note(f"If the test itself makes the cluster recover, {UNAIDED_RECOVERY.switch}.")
+            if collected.stops == collected.stops_of(*REPAIRABLE):
+                failure.add_note("If the test itself makes the cluster recover, pass check=False to cluster.episode.")
             raise
-
-    def _leave_recovery_to_the_test(self) -> None:
-        """Let the test continue. The next episode and `assert_valid` check the cluster again."""
-        collected = self._live.collected
-        seen = collected.outage or collected.stops[0].text
-        advice = f"with {Edition.newest().line} in the system's file or driver, that fails the test"
-        collected.skip_episode_checks(f"the cluster did not recover by itself ({seen}); {advice}")
-        collected.withdraw(*REPAIRABLE)
-        collected.shape.resume()
-        self._live.run.poll.is_recording = True
 
     async def _probe_retries(self, retries: RetryCheck) -> None:
         """Send a session's write again whenever the cluster has recovered from its faults."""

@@ -98,13 +98,12 @@ def doctor(file, capsys):
 def test_a_sound_description_is_ready(tmp_path, capsys):
     status, report = doctor(describe(tmp_path), capsys)
     assert (status, report["problem"]) == (0, [])
-    on_edition, on_witness = report["note"]
-    assert on_edition == 'without edition = "0.9", the newest checks only warn; see `seatrial docs compatibility`'
+    (on_witness,) = report["note"]
     assert on_witness.startswith("not tested: whether node 2 has joined")
     assert "store.py" in report["command"][1] and "id = 2" in report["file"][1]
     assert 'follower, leader 1\n  answer: {"leader": 1}' in report["status"][1]
     assert report["write"] and report["read"] and "is VALID" in report["trial"][0]
-    assert report["add"][0].splitlines()[1:] == ['edition = "0.9"', 'serves = "leader"']
+    assert report["add"][0].splitlines()[1:] == ['serves = "leader"']
     assert any(check.startswith("FAILED      all nodes restart") for check in report["check"])
     assert report["bug"][0].startswith("probably a bug")
     assert report["fact"] and not any(fact.endswith(": unknown") for fact in report["fact"])
@@ -214,12 +213,11 @@ def test_a_crash_without_a_fault_is_a_probable_bug(tmp_path, capsys):
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_a_line_is_suggested_before_the_first_wait_even_if_the_cluster_then_fails(tmp_path, capsys):
+def test_each_wait_is_announced_even_if_the_cluster_then_fails(tmp_path, capsys):
     assert run_arguments(["doctor", "--system", describe(tmp_path, "crash"), "--nodes", "2", "--workload", "set"]) == 2
     lines = [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
     waits = [line for line in lines if line.startswith("waiting for")]
     assert waits[0] == "waiting for the nodes to become ready" and "the workload set" in waits[-1]
-    assert lines.index('add edition = "0.9"') < lines.index(waits[0])
 
 
 @pytest.mark.slow

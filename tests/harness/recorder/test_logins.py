@@ -89,10 +89,8 @@ def test_a_login_is_repeated_once_and_again_after_the_session_has_ended(recorded
 
 @pytest.mark.slow
 @pytest.mark.parametrize("recorded", ["cookie"], indirect=True)
-def test_no_login_is_sent_without_its_secret_or_its_edition(recorded):
+def test_no_login_is_sent_without_its_secret(recorded):
     store, path, address = recorded
     with pytest.raises(Failed, match=r"HTTP 401, because POST /login needs password under \[recording.secrets\]"):
         Replay(path, address).send("n2")
-    with pytest.raises(Failed, match="HTTP 401"):
-        Replay(path, address, replays_logins=False, secrets={"password": PASSWORD}).send("n2")
     assert (store.users, store.tokens) == ([], [])

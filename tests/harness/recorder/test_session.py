@@ -12,7 +12,6 @@ HERE = Path(__file__).parent
 ORDERS = HERE.parents[2] / "examples" / "orders"
 LISTS = """
 name = "lists"
-edition = "0.8"
 command = ["python3", "./lists.py", "{data_dir}", "{peer_host}", "{peer_port}"]
 node_count = 1
 ports = { peer = 6400 }

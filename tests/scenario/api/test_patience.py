@@ -7,9 +7,8 @@ from typing import Any
 
 import pytest
 
-from seatrial import scenario
 from seatrial.scenario import OperationError, Refused, Unavailable, WaitTimeout, eventually, retry
-from seatrial.scenario.retries import NotDone, until_done
+from seatrial.scenario.retries import AttemptFailed, until_done
 from seatrial.sim import simulate
 
 
@@ -88,7 +87,7 @@ def test_retry_repeats_what_raises_the_named_errors_alone_and_raises_the_last_at
 
 def test_a_refusal_after_an_attempt_without_an_answer_is_not_definite() -> None:
     async def scenario() -> None:
-        answers: list[Exception] = [NotDone("lost", definite=False), Refused("too late")]
+        answers: list[Exception] = [AttemptFailed("lost", definite=False), Refused("too late")]
 
         async def attempt(turn: int, seconds: float) -> None:
             raise answers[turn]
@@ -97,7 +96,7 @@ def test_a_refusal_after_an_attempt_without_an_answer_is_not_definite() -> None:
         with pytest.raises(Unavailable) as caught:
             await until_done("it", attempt, **settings)  # type: ignore[arg-type]
         assert not caught.value.definite
-        answers[0] = NotDone("no connection", definite=True)
+        answers[0] = AttemptFailed("no connection", definite=True)
         with pytest.raises(Refused) as refused:
             await until_done("it", attempt, **settings)  # type: ignore[arg-type]
         assert refused.value.definite
@@ -111,7 +110,7 @@ def test_what_may_not_be_repeated_is_tried_until_its_outcome_is_unknown() -> Non
 
         async def attempt(turn: int, seconds: float) -> None:
             tried.append(seconds)
-            raise NotDone("gone", definite=turn < 2)
+            raise AttemptFailed("gone", definite=turn < 2)
 
         with pytest.raises(Unavailable, match="3 attempts"):
             await until_done("it", attempt, timeout=5, attempt_s=1, retries=True, again=False)
@@ -133,14 +132,10 @@ def test_an_attempt_after_one_that_used_all_its_time_has_twice_as_much() -> None
             if turn != 1:
                 await asyncio.sleep(seconds)
             if seconds < 4:
-                raise NotDone("too short", definite=False)
+                raise AttemptFailed("too short", definite=False)
             return "done"
 
         assert await until_done("it", attempt, timeout=20, attempt_s=1, retries=True, again=True) == "done"
         assert given == [1, 2, 2, 4]
 
     virtually(scenario)
-
-
-def test_names_of_older_releases_are_kept() -> None:
-    assert (scenario.NeverSo, scenario.NotHere) == (WaitTimeout, scenario.NotSupported)

@@ -10,8 +10,6 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.assumptions import Edition
-from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.checklist.item_runs import ItemRun, why_size_is_unusable
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
@@ -105,10 +103,8 @@ def _next_trial(opening: Opening, space: Space, running: Collection[str]) -> Ite
 
 
 def probed_facts(space: Space) -> Facts:
-    """Return the facts that a search has before its first trial. A probe is a new request, so it needs the edition."""
+    """Return the facts that a search has before its first trial."""
     facts = Facts(first_facts(space))
-    if not edition_of(space.driver).includes(Edition.V0_8):
-        return facts
     for topic, probe in PROBES.items():
         if not facts.knows(topic) and (fact := take_unrecorded(probe(space))):
             facts.learn(fact)

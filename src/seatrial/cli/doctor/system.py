@@ -22,7 +22,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.access import access_of, is_particular
 from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.account import notes_on_calibration
@@ -41,11 +40,10 @@ from seatrial.cli.doctor.restarts import stumbles_at_restart
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import Driver, NoAnswer
 from seatrial.harness.cluster.driver_calls import ask
-from seatrial.harness.cluster.driver_edition import edition_of, takes_one_node
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.fatal_errors import fatal_error_in
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.drivers.notices import file_warnings_of, lacks_newest_edition
+from seatrial.harness.drivers.notices import file_warnings_of
 from seatrial.harness.drivers.registry import is_named
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.cluster import ProcessCluster
@@ -125,7 +123,7 @@ class Report:
         self._quiet = quiet
         self.has_formed = False
         self.has_stale_reads = False
-        self.lacks_exceptions = False  # that its edition requires
+        self.lacks_exceptions = False  # for the habits of its reads
         self.has_one_server = False  # although the description does not say so
         self.workloads: tuple[str, ...] = ()  # those that replace the default ones
         self.settings: list[str] = []  # the lines that the description should get
@@ -169,8 +167,6 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     _report_ignored_level(prepared, report)
     for text in file_warnings_of(prepared.driver):
         report.add("note", text)
-    for line in _edition_to_add(prepared, report):
-        report.suggest(line)
     if "workloads" not in options:
         trial = _with_served_workloads(trial, prepared.driver, report)
         prepared = Prepared.of(trial)
@@ -287,7 +283,7 @@ def _report_habits(prepared: Prepared, run: RunDirectory, report: Report) -> Non
     lines = proposals.all_lines(comparison)
     if lines:
         report.add("add", format_lines(lines))
-        report.lacks_exceptions = edition_of(prepared.driver).includes(Edition.V0_8)
+        report.lacks_exceptions = True
     else:
         report.add("habits", "no exception is needed")
 
@@ -480,21 +476,6 @@ async def _report_behavior(cluster: ProcessCluster, prepared: Prepared, report: 
     registers = [workload for workload in prepared.workloads if isinstance(workload, KvWorkload)]
     report.has_one_server = cluster.driver.serves is None and any(workload.is_leader_only for workload in registers)
     return problems
-
-
-def _edition_to_add(prepared: Prepared, report: Report) -> list[str]:
-    """Return the line of the newest edition, if the user's file or driver lacks it, and report what it changes."""
-    driver, newest = prepared.driver, Edition.newest()
-    if not takes_one_node(driver.after_start):
-        report.add("note", "`after_start` is not called as a hook, because it does not take one node")
-    if not lacks_newest_edition(driver):
-        return []
-    report.add("note", f"without {newest.line}, the newest checks only warn; see `seatrial docs compatibility`")
-    if (declared := edition_of(driver)) is not Edition.BASE:  # A second line would make a system file invalid.
-        return [f"{newest.line}  # in place of {declared.line}"]
-    if (own := getattr(driver, "edition", None)) not in (None, *Edition):
-        report.add("note", f"edition = {own!r:.40} is taken for the driver's own attribute, so rename that first")
-    return [newest.line]
 
 
 def _show_commands(report: Report, cluster: ProcessCluster) -> None:

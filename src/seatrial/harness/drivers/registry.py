@@ -12,10 +12,7 @@ from importlib.machinery import NamespaceLoader
 from pathlib import Path
 from typing import Any
 
-from seatrial.assumptions import Edition
-from seatrial.harness.cluster.additions import limit_to_named
 from seatrial.harness.cluster.driver import LOG_EVENTS, Driver, LinkStyle, message_format_of
-from seatrial.harness.cluster.driver_edition import edition_of, require_known_edition, uses_itself
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import companions, older_build, programs
 from seatrial.harness.drivers.compose.driver import ComposeDriver
@@ -185,7 +182,7 @@ def _packages(driver: Driver) -> installer.Packages:
 def _create(system: object, version: str | None, options: Mapping[str, Any], *, is_companion: bool = False) -> Driver:
     driver = _instance(system, version, options, is_companion)
     if not all(isinstance(name, str) for name in (driver.name, driver.group)):
-        driver = _without_own_names(driver)
+        raise ValueError(f"{system}: a driver's `name` and `group` must be strings; rename your own members")
     if driver.container:  # Programs in images listen on all addresses.
         driver.required_environment = "netns"
     try:
@@ -197,22 +194,7 @@ def _create(system: object, version: str | None, options: Mapping[str, Any], *, 
     return driver
 
 
-def _without_own_names(driver: Driver) -> Driver:
-    """Wrap a driver that uses `name` or `group` for its own purposes, as earlier releases allowed."""
-    bases = [base for base in type(driver).__mro__ if base not in Driver.__mro__]
-    # Of `status` and `leader`, only the more derived one counts.
-    hidden = next(({"status", "leader"} - {n} for b in bases for n in ("status", "leader") if n in vars(b)), set())
-    own = {name for each in (driver, *bases) for name in vars(each) if name in vars(Driver) and name[0] != "_"}
-    hidden |= {"after_start"} if uses_itself(driver, "after_start") else set()
-    members = {name: getattr(driver, name) for name in own - hidden - {"name", "group"}}
-    wrapper: Driver = type(type(driver).__name__, (Driver,), members)(driver.version)
-    require_known_edition(driver)
-    wrapper.edition = edition_of(driver)
-    return wrapper
-
-
 def _check_declarations(driver: Driver) -> None:
-    require_known_edition(driver)
     if isinstance(driver.critical_processes, str):
         raise ValueError("critical_processes must be a list of names, not a string")
     if driver.failpoints and driver.failpoints.port not in ("", *driver.ports):
@@ -255,10 +237,10 @@ def _instance(system: object, version: str | None, options: Mapping[str, Any], i
         raise ValueError(f"expected the name of a system or a subclass of seatrial.api.Driver, got {system!r}")
     system = system_name(system)
     if system in DRIVERS:
-        return _named(DRIVERS[system], system, version, options)
+        return programs.create(DRIVERS[system], system, version, options)
     if system in BUILT_IN:
         _require_known_options(system, options)
-        driver = _named(_built_in(system), system, version, options)
+        driver = programs.create(_built_in(system), system, version, options)
         driver.name = system
         return driver
     if system.startswith("maelstrom:"):
@@ -275,14 +257,6 @@ def _instance(system: object, version: str | None, options: Mapping[str, Any], i
         return TomlDriver(Path(system), options, is_companion=is_companion)
     known = sorted(map(shown_name, (*DRIVERS, *BUILT_IN)))
     raise ValueError(unknown_name_message("system", system, known, more=", or FILE.toml or FILE.py:NAME for your own"))
-
-
-def _named(kind: type[Driver], system: str, version: str | None, options: Mapping[str, Any]) -> Driver:
-    """Return the driver of a named system. Its class has no edition, so that a user's subclass inherits none."""
-    driver = programs.create(kind, system, version, options)
-    driver.edition = Edition.newest()
-    limit_to_named(driver, system)
-    return driver
 
 
 def _require_known_options(system: str, options: Mapping[str, Any]) -> None:

@@ -140,7 +140,6 @@ class TomlDriver(Driver):
         for key, value in structs.asdict(system).items():
             if key in vars(Driver) and not callable(vars(Driver)[key]):
                 setattr(self, key, value)
-        self.edition = system.edition
         if system.supports_deletion is None and system.declares_deletion_of_keys:
             self.supports_deletion = True
         self.ports = {name: int(str(port).partition("+")[0]) for name, port in system.ports.items()}

@@ -11,7 +11,6 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, get_args, get_ori
 import msgspec
 from msgspec import Meta
 
-from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver import OPERATIONS, TOTAL_CRASHES, Companion, Failpoints
 from seatrial.harness.cluster.spec import NODES_MAX
 from seatrial.harness.drivers.packages.installer import Packages
@@ -172,7 +171,7 @@ class SystemFile(Table, frozen=True):
 
     name: Name
     command: Command = ()
-    edition: Text = Edition.BASE.value
+    edition: Any = "0.9"  # ignored
     image: Name = ""
     entrypoint: Command = ()
     user: Name = ""
@@ -290,7 +289,6 @@ def load(file: Path, *, needs_peer: bool) -> LoadedFile:
     try:
         data = read_settings(file)
         table = toml_of(data)
-        Edition.parse(table.get("edition", Edition.BASE))  # A later edition would explain any unknown keys.
     except OSError as error:
         meant = nearest(file.name, [other.name for other in file.parent.glob("*.toml")])
         hint = f"; did you mean {file.with_name(meant)}?" if meant else ""
@@ -319,8 +317,7 @@ def _misplaced_in(text: str, table: dict[str, Any]) -> list[MisplacedKey]:
     def is_meant(one: MisplacedKey) -> bool:
         is_placeholder = f"{{{one.key}}}" in text
         is_already_set = one.key in ("name", "command") and one.key in table
-        is_unquoted_edition = one.key == "edition" and isinstance(one.value, float)
-        return is_placeholder or is_already_set or not (is_unquoted_edition or suits_top_level(one, SystemFile))
+        return is_placeholder or is_already_set or one.key == "edition" or not suits_top_level(one, SystemFile)
 
     return [one for one in misplaced_keys(text, table, SystemFile) if not is_meant(one)]
 

@@ -3,8 +3,7 @@
 A session sees both directions of a connection before any other toxic does. Each subclass reads one protocol. It handles
 the requests in a generator, which yields whenever it has to wait for either side.
 
-Invariant: while nothing watches the commits, or if the connection cannot be read, the bytes pass unchanged. The
-one exception is in `postgres_login`.
+Invariant: while nothing watches the commits, or if the connection cannot be read, the bytes pass unchanged.
 """
 
 from __future__ import annotations

@@ -29,7 +29,6 @@ from seatrial.harness.proxy.database_session import (
     Steps,
     Wire,
 )
-from seatrial.harness.proxy.postgres_login import with_appended_parameters
 from seatrial.harness.proxy.sql_text import SEPARATOR, Kind, Statement, Transaction, statements_of, tokens
 
 ENCRYPTION_REQUESTS: Final = (80877103, 80877104)  # for TLS and for GSSAPI
@@ -124,7 +123,7 @@ class PostgresSession(DatabaseSession):
             message = yield from self.next_request()
             self._is_negotiating = int.from_bytes(message[4:8], "big") in ENCRYPTION_REQUESTS
             self._is_started = not self._is_negotiating
-            self.send(with_appended_parameters(message))
+            self.send(message)
         self._pending.append(_Response(route=Route.CLIENT, request=b"Q"))  # The login also ends with ReadyForQuery.
         previous = b"S"
         is_watched = False

@@ -36,8 +36,6 @@ def summary_of(path: Path, system: SystemFile, file: Path, credentials: Collecti
         yield _labelled("problem", "no request reads an object; if a change only reads, set `reads = true` for it")
     if credentials:
         yield _labelled("removed", f"the headers that may have credentials: {', '.join(sorted(credentials))}")
-    if found.logins and not rules_of(system).replays_logins:
-        yield _labelled("problem", f'a login is replayed only if {file} has edition = "0.9"')
     lines = [*_lines_for_recording(path, system, file, objects), *_lines_for_credentials(system, found, credentials)]
     if found.objects and lines:
         yield from ("", f"Add these lines to {file}:", "", *lines)

@@ -78,8 +78,3 @@ class InvariantViolation(AssertionError):
         lines = [f"{found.name} at {found.at_us / 1e6:.6f} s: {found.message}" for found in violations]
         super().__init__("\n".join(lines))
         self.violations = tuple(violations)
-
-
-# Their names in older releases.
-NotDone = OperationError
-BrokenPromise = InvariantViolation

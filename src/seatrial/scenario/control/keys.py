@@ -27,7 +27,7 @@ from seatrial.lifetimes.cancellation import finish_all
 from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.checking import judge
 from seatrial.scenario.key_value import KeyValue
-from seatrial.scenario.retries import NotDone, until_done
+from seatrial.scenario.retries import AttemptFailed, until_done
 from seatrial.scenario.stored_values import TextValues
 from seatrial.scenario.system_client import SystemClient
 
@@ -72,7 +72,7 @@ class Keys:
             try:
                 await change(via=via or await self._leader(), timeout=seconds, retries=retries)
             except Unavailable as error:
-                raise NotDone(str(error).removeprefix(f"{what}: "), definite=error.definite) from error
+                raise AttemptFailed(str(error).removeprefix(f"{what}: "), definite=error.definite) from error
             except Refused as error:
                 raise Refused(str(error).removeprefix(f"{what}: "), code=error.code) from error
 

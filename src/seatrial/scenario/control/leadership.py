@@ -6,7 +6,6 @@ import asyncio
 from typing import Final
 
 from seatrial.harness.cluster.driver import NoAnswer
-from seatrial.harness.cluster.driver_edition import has_members_api
 from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.scripted.errors import NotSupported
 from seatrial.scenario import ScenarioCluster
@@ -17,7 +16,7 @@ PAUSE_S: Final = 0.2
 
 async def transfer_leadership(cluster: ScenarioCluster, successor: int, group: str | None, timeout_s: float) -> None:
     """Ask the leader to hand over until the successor leads. Raises ClusterError."""
-    if has_members_api(cluster.driver):
+    if cluster.driver.has_members_api:
         await cluster.members.transfer(successor, group=group or cluster.driver.group, timeout=timeout_s)
         return
     if reason := cluster.unsupported_reason("transfers"):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from seatrial.checkers.weak_registers import LINEARIZABLE
 from seatrial.harness.cluster.driver import operations_lack, options_lack
-from seatrial.harness.cluster.driver_edition import has_members_api
 from seatrial.harness.trial.settings.resolver import register_level_of
 from seatrial.history import Json
 from seatrial.scenario import ScenarioCluster
@@ -28,4 +27,4 @@ def traits_of(cluster: ScenarioCluster) -> dict[str, Json]:
 
 def _supports(cluster: ScenarioCluster, need: str) -> bool:
     driver = cluster.driver
-    return has_members_api(driver) or not (operations_lack(driver, need) or options_lack(driver, need))
+    return driver.has_members_api or not (operations_lack(driver, need) or options_lack(driver, need))

@@ -34,7 +34,7 @@ from seatrial.harness.cluster.spec import ENVIRONMENTS
 from seatrial.harness.drivers import registry as drivers
 from seatrial.harness.drivers.etcd import EtcdDriver
 from seatrial.harness.drivers.install_command import install_once, is_needless, without_installs
-from seatrial.harness.drivers.notices import announce_notices, notices_about
+from seatrial.harness.drivers.notices import announce_notices, file_warnings_of
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.exact.lean_transport import LeanClient, LeanTransport
@@ -561,7 +561,7 @@ def _format_addresses(options: UpOptions, cluster: ScenarioCluster, listening: s
     servers, login = _servers(nodes), cluster.bootstrap_servers.login
     if options.json:
         values: dict[str, Any] = {"control": control, "nodes": nodes, "version": __version__, "api": API_VERSION}
-        values["notices"] = [*map(printable_line, notices_about(cluster.driver))]
+        values["notices"] = [*map(printable_line, file_warnings_of(cluster.driver))]
         values["traits"] = traits_of(cluster)
         values["ports"] = {node: ports_of(cluster, node) for node in cluster.nodes}
         values |= {"url": cluster.url, "variables": cluster.variables} if cluster.variables else {}

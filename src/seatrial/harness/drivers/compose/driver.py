@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from seatrial.harness.cluster.driver_edition import WithoutEditionSetting
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.ports import AddressLease
 from seatrial.harness.cluster.spec import ClusterSpec
@@ -12,7 +11,7 @@ from seatrial.harness.drivers.compose.templates import Templates
 from seatrial.harness.output.rundir import RunDirectory
 
 
-class ComposeDriver(ComposeLayout, WithoutEditionSetting):
+class ComposeDriver(ComposeLayout):
     """A Compose project; options: replicas, clients, databases, override, images, template, http, kafka and timeouts.
 
     `ComposeLayout` describes the services.

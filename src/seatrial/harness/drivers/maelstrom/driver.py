@@ -16,7 +16,6 @@ from typing import Any, ClassVar, Final
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import LinkControl, RoutedDriver
 from seatrial.harness.cluster.driver import NotReady
-from seatrial.harness.cluster.driver_edition import WithoutEditionSetting
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.drivers.maelstrom.leniency import Leniency
 from seatrial.harness.drivers.maelstrom.pipes import pipe_paths
@@ -190,7 +189,7 @@ def _log(key: str) -> str:
     return key.rpartition(".")[2]
 
 
-class MaelstromDriver(RoutedDriver, WithoutEditionSetting):
+class MaelstromDriver(RoutedDriver):
     """A Maelstrom node program; options: latency, latency_dist, topology."""
 
     failover_time = 3.0
