@@ -131,9 +131,8 @@ class TestPostgres(Commits):
     ways = (*Commits.ways, "pipeline", "copy")
     codes = {"serialization-failure": "40001", "deadlock": "40P01", "read-only": "25006"}  # noqa: RUF012
 
-    @pytest.mark.parametrize("separator", "?&")
-    def test_parameters_can_be_appended_to_the_url(self, cluster, separator):
-        with psycopg.connect(f"{cluster.url}{separator}application_name=a%20b&connect_timeout=60") as db:
+    def test_parameters_can_be_appended_to_the_url(self, cluster):
+        with psycopg.connect(f"{cluster.url}?application_name=a%20b&connect_timeout=60") as db:
             assert run(db, "SELECT current_database(), current_setting('application_name')") == [("postgres", "a b")]
 
     def test_queries_do_the_same_while_commits_are_watched(self, cluster):

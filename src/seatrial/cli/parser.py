@@ -22,6 +22,7 @@ from seatrial.cli.options.records import AllowBundle, AllowCode, Verbose, check,
 from seatrial.cli.options.search import merge, search
 from seatrial.cli.options.server import members, serve, sim
 from seatrial.cli.options.stress import stress
+from seatrial.cli.options.system import SystemOptions
 from seatrial.cli.options.verify import verify
 from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error, run_command
 from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse_duration, parse_options, words
@@ -201,7 +202,7 @@ def run(
     convergence_timeout: Annotated[
         str | None, Option(help="How long a healed cluster may take to recover and converge. Default: at least 30s.")
     ] = None,
-    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    option: SystemOptions = None,
     out: Annotated[Path | None, Option(help="The run directory. Default: a new directory under runs/.")] = None,
     dry_run: Annotated[bool, Option("--dry-run", help="Validate the trial and print its plan; start nothing.")] = False,
     keep_going: Annotated[bool, Option("--keep-going", help="Continue after the first anomaly.")] = False,
@@ -331,7 +332,7 @@ def explore(
     ] = None,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
     system_binary: SystemBinary = None,
-    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    option: SystemOptions = None,
     nodes: Annotated[
         int | None, Option(help="The number of nodes: 1 for a single node, or 3 or more for a cluster. Default: 1.")
     ] = None,
@@ -502,7 +503,7 @@ def up(
     directory: Annotated[
         Path | None, Option(help="Keep the cluster's data in this directory. Default: a temporary directory.")
     ] = None,
-    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    option: SystemOptions = None,
     tls: Annotated[
         bool, Option("--tls", help="Require TLS for Kafka clients, with certificates generated for this cluster.")
     ] = False,
@@ -615,7 +616,7 @@ def doctor(
     client: Annotated[str | None, Option(help="Your client: FILE.py:NAME or exec:COMMAND.")] = None,
     env: Annotated[str | None, Option(help="Where the nodes run: local, netns or exact. Default: local.")] = None,
     consistency: Annotated[str | None, Option(help="The level to check, as in `seatrial run`.")] = None,
-    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    option: SystemOptions = None,
     json: Json = False,
 ) -> int:
     """Report which environments and faults work on this host, or check the description of a system.

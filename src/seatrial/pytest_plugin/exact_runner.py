@@ -75,6 +75,7 @@ def run_outside(
     arguments += [f"--cluster-timeout={wanted.timeout_s}", "-o", "addopts=", "-o", "cache_dir=/tmp/pytest-cache"]
     arguments += [f"--import-mode={config.option.importmode}", *(["-c", str(config.inipath)] if config.inipath else [])]
     arguments += [f"--cluster-system={wanted.system}"] if wanted.system_chosen else []
+    arguments += [f"--cluster-option={option}" for option in wanted.chosen_options]
     files = [path for path in (item.path, file_of(wanted.system)) if path is not None and path.is_file()]
     try:
         launcher = HarnessLauncher(

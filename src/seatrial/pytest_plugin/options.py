@@ -32,6 +32,11 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
         "type": _system_name,
         "help": "the system to test: a name, FILE.toml or FILE.py:NAME (default: the system that each test specifies)",
     },
+    "--cluster-option": {
+        "action": "append",
+        "metavar": "KEY=VALUE",
+        "help": "an option of the system, or a key such as majority_serves=false; repeatable (a test's own options win)",
+    },
     "--cluster-seed": {
         "type": int,
         "metavar": "N",

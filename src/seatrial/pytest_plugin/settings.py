@@ -44,6 +44,7 @@ class ClusterRequest:
     nodes: int
     version: str | None
     options: Mapping[str, str] = field(default_factory=dict)
+    chosen_options: tuple[str, ...] = ()  # The arguments of `--cluster-option`, which `options` includes.
     boot: bool
     needs: tuple[str, ...] = ()
     scope: str = "function"
@@ -71,6 +72,7 @@ class ClusterRequest:
         words = ["pytest", f"--cluster-env={self.environment}", f"--cluster-seed={self.seed}"]
         if self.system_chosen:
             words.append(f"--cluster-system={shown_name(self.system)}")
+        words += [f"--cluster-option={option}" for option in self.chosen_options]
         if self.mutant is not None:
             words.append(f"--cluster-mutant={self.mutant}")
         return shlex.join([*words, nodeid])
@@ -89,6 +91,9 @@ def check_options(config: pytest.Config) -> None:
             f"--cluster-system={option.cluster_system} cannot be simulated, because it is an external "
             "program; use --cluster-env=local"
         )
+    for text in option.cluster_option or ():
+        if not re.match(r"[^=]+=", text):
+            raise pytest.UsageError(f"--cluster-option={text}: write KEY=VALUE")
     if option.cluster_mutant is not None:
         _check_mutant(option.cluster_mutant, environment, option.cluster_system)
     if option.cluster_seed is not None and not 0 <= option.cluster_seed <= SEED_MAX:
@@ -118,12 +123,14 @@ def wanted_by(item: pytest.Item) -> ClusterRequest:
     the test's name, if a mark is invalid.
     """
     option, asked, can = item.config.option, _asked(item), _environments(item)
+    chosen_options = tuple(option.cluster_option or ())
+    asked["options"] = {**dict(text.split("=", 1) for text in chosen_options), **asked.get("options", {})}
     system = option.cluster_system or asked.get("system", "own")
     environment = option.cluster_env if option.cluster_mutant is None else SIMULATED.name
     if environment is None:
         # Synchronous tests, shared clusters and certificates need real processes.
         is_real = asked["scope"] != "function" or not _is_coroutine(item) or _is_secured(asked)
-        is_real |= "upgrade_from" in asked.get("options", {})
+        is_real |= "upgrade_from" in asked["options"]
         can_simulate = system == "own" and not is_real
         able = [name for name in can if can_simulate or not ENVIRONMENTS[name].is_simulated]
         environment = able[0] if able else can[0]
@@ -133,7 +140,8 @@ def wanted_by(item: pytest.Item) -> ClusterRequest:
         system_chosen=option.cluster_system is not None and system != asked.get("system"),
         nodes=asked.get("nodes", 3),
         version=asked.get("version"),
-        options={name: _text(value) for name, value in asked.get("options", {}).items()},
+        options={name: _text(value) for name, value in asked["options"].items()},
+        chosen_options=chosen_options,
         boot=asked.get("boot", True),
         needs=tuple(asked.get("needs", ())),
         scope=asked["scope"],

@@ -277,10 +277,6 @@ class KeyValue:
 
     # -- through the system's own client
 
-    def _linearizable_keys(self) -> list[str]:
-        """Return the keys in use, unless the system allows stale reads."""
-        return list(self._keys) if self._system_client.is_linearizable else []
-
     async def _write_until_accepted(self, request: Request, value: Json, timeout: float, retries: bool) -> None:
         now = asyncio.get_running_loop().time
         deadline = now() + timeout

@@ -101,10 +101,6 @@ class NodeChecks:
         examined = self._inner.unexpected_exits[: self._seen_exit_count]
         self._demand(self._unreported(replace(self._expectations(), examined=examined)))
 
-    def has_crashed(self) -> bool:
-        """Return whether a node has crashed, or an assertion in the system has failed. This records nothing."""
-        return any(verdict.validity is Validity.INVALID for verdict in self._failures(self._expectations()))
-
     def add_to_failed_test(self) -> list[Verdict]:
         """Record and return the crashes and failed assertions that may be the cause of a test's failure."""
         failures = self._unreported(replace(self._expectations(), failed_starts=()))

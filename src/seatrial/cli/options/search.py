@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
+from seatrial.cli.options.system import SystemOptions
 from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse_duration, parse_options
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom
 
@@ -54,7 +55,7 @@ def search(
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
     system_binary: SystemBinary = None,
     upgrade_from: UpgradeFrom = None,
-    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    option: SystemOptions = None,
     nodes: Annotated[int | None, Option(help="The number of nodes. Default: 1, 3 or 5, chosen by each seed.")] = None,
     workload: Annotated[str | None, Option(help="Comma-separated workloads. Default: chosen by each seed.")] = None,
     client: Annotated[str | None, Option(help="Your client: FILE.py:NAME or exec:COMMAND.")] = None,

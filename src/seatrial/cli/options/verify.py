@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
+from seatrial.cli.options.system import SystemOptions
 from seatrial.harness.trial.settings.table import key_and_value, parse_duration
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary
 from seatrial.stress.directories import is_of_stress
@@ -16,7 +17,7 @@ def verify(
     anomaly: Annotated[str | None, Option(help="Verify only the findings with this anomaly.")] = None,
     system_version: Annotated[str | None, Option(help="Test this version of the system instead.")] = None,
     system_binary: SystemBinary = None,
-    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    option: SystemOptions = None,
     budget: Annotated[str, Option(help="Start new runs for at most this much wall time.")] = "10m",
     jobs: Annotated[
         int | None, Option("--jobs", "-j", help="Concurrent runs. Default: as many as the host and the system allow.")

@@ -12,9 +12,10 @@ from importlib.machinery import NamespaceLoader
 from pathlib import Path
 from typing import Any
 
-from seatrial.harness.cluster.driver import LOG_EVENTS, Driver, LinkStyle, message_format_of
+from seatrial.harness.cluster.driver import LOG_EVENTS, Driver
+from seatrial.harness.cluster.driver_settings import check_settings
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.drivers import companions, older_build, programs
+from seatrial.harness.drivers import companions, key_options, older_build, programs
 from seatrial.harness.drivers.compose.driver import ComposeDriver
 from seatrial.harness.drivers.etcd import EtcdDriver
 from seatrial.harness.drivers.maelstrom.driver import MaelstromDriver
@@ -130,7 +131,11 @@ def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Dri
     Raises ValueError. For an unknown name, the message lists the known ones.
     """
     of_harness = older_build.OPTION, older_build.PROGRAM_OPTION
-    driver = _create(system, version, {name: value for name, value in options.items() if name not in of_harness})
+    of_driver = {name: value for name, value in options.items() if not (name in of_harness or key_options.is_key(name))}
+    if not plugins.is_reference(str(system)):  # A user's driver may have options with any names.
+        key_options.reject_misspelled_keys(of_driver)
+    driver = _create(system, version, of_driver)
+    key_options.set_keys(driver, options)
     if older_build.PROGRAM_OPTION in options:
         older_build.substitute_program(driver, Path(options[older_build.PROGRAM_OPTION]))
     if "peer" not in driver.ports:
@@ -181,8 +186,6 @@ def _packages(driver: Driver) -> installer.Packages:
 
 def _create(system: object, version: str | None, options: Mapping[str, Any], *, is_companion: bool = False) -> Driver:
     driver = _instance(system, version, options, is_companion)
-    if not all(isinstance(name, str) for name in (driver.name, driver.group)):
-        raise ValueError(f"{system}: a driver's `name` and `group` must be strings; rename your own members")
     if driver.container:  # Programs in images listen on all addresses.
         driver.required_environment = "netns"
     try:
@@ -195,13 +198,13 @@ def _create(system: object, version: str | None, options: Mapping[str, Any], *, 
 
 
 def _check_declarations(driver: Driver) -> None:
-    if isinstance(driver.critical_processes, str):
-        raise ValueError("critical_processes must be a list of names, not a string")
+    check_settings(driver)
     if driver.failpoints and driver.failpoints.port not in ("", *driver.ports):
         raise ValueError(f"failpoints: {unknown_name_message('port', driver.failpoints.port, driver.ports)}")
     _check_message_format(driver)
-    LinkStyle(driver.links)
     for name, values in driver.tunables.items():
+        if key_options.is_key(name):
+            raise ValueError(f"the tunable {name} has the name of a key of Seatrial; rename it")
         is_list = isinstance(values, list | tuple)
         if not (is_list and values and all(isinstance(one, str | int | float | None) for one in values)):
             raise ValueError(f"the tunable {name} must be a list of numbers or strings, not {values!r}")
@@ -217,7 +220,7 @@ def _check_declarations(driver: Driver) -> None:
 
 
 def _check_message_format(driver: Driver) -> None:
-    if (declared := message_format_of(driver)) is None:
+    if (declared := driver.message_format) is None:
         return
     try:
         source = getattr(inspect.getmodule(type(driver)), "__file__", "")

@@ -12,6 +12,7 @@ import subprocess
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any, cast
 
@@ -69,7 +70,6 @@ class TomlDriver(Driver):
         self.status_has_log = bool(status.term and status.commit_index)
         self.status_has_position = bool(status.last_applied)
         self.status_has_digest = bool(self._system.status and self._system.status.digest)
-        self._reader = StatusReader(status, self._system.witnesses)
         self.message_format = self._read_message_format(problems)
         self._joined: set[int] = set()
         clients = clients_of(self._system, self._here, problems)
@@ -91,7 +91,7 @@ class TomlDriver(Driver):
             raise ValueError(with_advice(f"{file}: " + "\n  ".join(problems), self.misplaced_keys))
         for name in self.options:
             if not self.tunables:
-                raise ValueError(f"a system from a file does not accept options; add them to the command in {file}")
+                raise ValueError(f"a system from a file does not accept options; add {name} to the command in {file}")
             if name not in self.tunables:
                 raise ValueError(f"{file}: {unknown_name_message('tunable', name, self.tunables)}")
         system, constants = self._system, self._words.constants
@@ -106,6 +106,11 @@ class TomlDriver(Driver):
             used += [p for p in self.ports for style in (system.peers, *lists.values()) if f"{{{p}_" in style.format]
             between_nodes = {"peer"} | set(used).difference(self.client_ports)
             self.client_ports = [port for port in self.ports if port not in between_nodes]
+
+    @cached_property
+    def _reader(self) -> StatusReader:
+        """It is created late, because an option may still change the witnesses."""
+        return StatusReader(self._system.status or StatusQuery(), self.witnesses)
 
     def _read_message_format(self, problems: list[str]) -> MessageFormat | None:
         entry: Any = self._system.messages

@@ -214,7 +214,7 @@ class SystemFile(Table, frozen=True):
     threads_die_at_eof: Flag = False
     leaders_share_terms: Annotated[bool | None, Meta(description="true or false")] = None
     allows_slow_operations: Flag = False
-    majority_serves: Annotated[bool | None, Meta(description="true or false")] = None
+    majority_serves: Flag = True
     stops_promptly: Flag = True
     supports_deletion: Annotated[bool | None, Meta(description="true or false")] = None
     allows_downgrade: Flag = False
@@ -337,7 +337,7 @@ def absurd_durations(system: SystemFile) -> Iterator[str]:
 
 def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[str]) -> dict[str, Any]:
     """Return the entries of a table that match `kind`, a struct or a dict. Add the others to `problems`."""
-    fields = _fields_of(kind) if _is_struct(kind) else ()
+    fields = fields_of(kind) if _is_struct(kind) else ()
     kinds = {field.name: field.type for field in fields} or dict.fromkeys(table, get_args(kind)[1])
     where, valid = f"[{path}] " if path else "", {}
     for key, value in table.items():
@@ -366,7 +366,7 @@ def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[s
 
 
 @cache
-def _fields_of(kind: type[msgspec.Struct]) -> tuple[msgspec.structs.FieldInfo, ...]:
+def fields_of(kind: type[msgspec.Struct]) -> tuple[msgspec.structs.FieldInfo, ...]:
     return msgspec.structs.fields(kind)  # This evaluates every annotation.
 
 
@@ -374,7 +374,7 @@ def compile_schema() -> None:
     """Do the part of `load` that is the same for all files, and takes most of its time."""
     msgspec.json.Decoder(SystemFile)
     for kind in filter(_is_struct, list(globals().values())):
-        _fields_of(kind)
+        fields_of(kind)
 
 
 def _is_struct(kind: object) -> bool:

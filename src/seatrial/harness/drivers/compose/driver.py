@@ -12,7 +12,7 @@ from seatrial.harness.output.rundir import RunDirectory
 
 
 class ComposeDriver(ComposeLayout):
-    """A Compose project; options: replicas, clients, databases, override, images, template, http, kafka and timeouts.
+    """A Compose project; options: replicas, clients, databases, override, images, template, http and kafka.
 
     `ComposeLayout` describes the services.
     """

@@ -24,7 +24,6 @@ from seatrial.harness.environments.containers.container import ServiceContainer
 from seatrial.harness.environments.containers.layers import BadImage
 from seatrial.harness.environments.local.projects import ProjectDriver
 from seatrial.harness.workloads.template import Command
-from seatrial.inputs.durations import seconds
 from seatrial.inputs.structs import parse_struct
 
 TEMPLATES: Final = "/opt/antithesis/test/v1"
@@ -41,8 +40,6 @@ class Options(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     template: str = ""
     http: Annotated[int, msgspec.Meta(ge=0, le=65535)] = 0
     kafka: Annotated[int, msgspec.Meta(ge=0, le=65535)] = 0
-    failover_time: str | float = 0
-    start_timeout: str | float = 120
 
 
 class ComposeLayout(ProjectDriver):
@@ -54,6 +51,7 @@ class ComposeLayout(ProjectDriver):
     """
 
     links = "per_destination"
+    start_timeout = 120.0
 
     def __init__(self, file: Path, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(None, options)
@@ -72,8 +70,6 @@ class ComposeLayout(ProjectDriver):
         self.named_nodes = {name: node for node, name in enumerate(self._names, 1)}
         self.node_count = len(self.groups[0])
         self.container = Container(image=self.image_of(self.replicas[0]))
-        self.start_timeout = seconds(str(settings.start_timeout))
-        self.failover_time = seconds(str(settings.failover_time)) or None
         self.default_workloads = ("log",) if settings.kafka else ("kv",) if settings.http else ("template",)
         self.databases = self._databases()
         self._exposed = {name: [database.port] for name, database in self.databases.items()}
