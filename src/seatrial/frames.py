@@ -52,7 +52,6 @@ class Waiters(NamedTuple):
         waits_for: "a lock" or the like, or "" for input, a timer or anything else.
         is_stuck: Whether an idle node has no such threads.
         is_blamed: Whether these may be the cause, because they hold or await a lock, or cannot send.
-        was_blamed: Whether release 0.9 blamed these, or None if it blamed the same threads. It looked only once.
     """
 
     node: int
@@ -61,7 +60,6 @@ class Waiters(NamedTuple):
     count_of_threads: int = 1
     is_stuck: bool = False
     is_blamed: bool = False
-    was_blamed: bool | None = None
 
     def describe(self) -> str:
         threads = "a thread" if self.count_of_threads == 1 else f"{self.count_of_threads} threads"

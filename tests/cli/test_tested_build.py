@@ -88,7 +88,7 @@ def test_an_upgrade_of_seatrial_is_no_change_and_a_long_list_is_cut(tmp_path):
     run = RunDirectory(tmp_path)
     Trial().save(run.trial)
     (tmp_path / "seatrial").mkdir()
-    files = [tmp_path / name for name in ("env.pyc", "seatrial/former_names.txt", "seatrial/env.py", *"abcdef")]
+    files = [tmp_path / name for name in ("env.pyc", "seatrial/harness/cluster", "seatrial/env.py", *"abcdef")]
     for file in files:
         file.touch()
     unused = {"subject": "", "origin_ns": 0, "elapsed_ns": 0, "calls": 0, "digest": "", "checkpoints": []}

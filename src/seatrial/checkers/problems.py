@@ -21,7 +21,7 @@ ADD_MEMBER_FAILED: Final = "add-member-failed"
 UNDECLARED_HABIT: Final = "undeclared-habit"
 READ_NEEDS_WRITE: Final = "read-needs-write"
 EXIT_WHILE_JOINING: Final = "exit-while-joining"
-# No edition makes these fail a run.
+# These never fail a run.
 ONLY_WARNINGS: Final = frozenset({UNDECLARED_HABIT, READ_NEEDS_WRITE, EXIT_WHILE_JOINING})
 # Every problem fails a search. Every problem but these also makes a single run or a test INVALID.
 VALIDITY_OF_A_RUN: Final[Mapping[str, Validity]] = {
@@ -98,8 +98,7 @@ class Signature(msgspec.Struct, frozen=True, order=True):
         return self.harm is not Harm.CRASH or len(known_places) <= 1
 
     def recurs_as(self, problem: Problem) -> bool:
-        """Return whether a problem resembles this signature, or has it by the rules of release 0.6."""
-        return self.resembles(problem.signature) or self == problem.former
+        return self.resembles(problem.signature)
 
     def describe(self) -> str:
         return f"{self.anomaly} in {self.place}" if self.place else self.anomaly
@@ -109,9 +108,6 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     """The first occurrence of a signature in a run.
 
     Attributes:
-        former: The signature that release 0.6 gave it, if that differs. It did not follow an error to its root cause.
-            For a hang, it is that of release 0.9 if that blamed a lock which was still being taken, or else of 0.7.
-            For a failed `add_member`, it is that of the wrong data which release 0.9 reported instead.
         location: The source file and line of the signature's place, if they are known.
         time_ns: The time at which the problem was seen, if it has one.
         written_ns: The time at which the write that it misses was acknowledged.
@@ -131,16 +127,10 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     written_ns: int | None = None
     documented: str = ""
     threads: tuple[str, ...] = ()
-    former: Signature | None = None
     keys: tuple[str, ...] = ()
     lost_keys: tuple[str, ...] = ()
     objects: tuple[FailedObject, ...] = ()
     is_stale_read: bool = False
-
-    @property
-    def signatures(self) -> tuple[Signature, ...]:
-        """The signatures under which any release may have stored it."""
-        return (self.signature, self.former) if self.former else (self.signature,)
 
     @property
     def seen_ns(self) -> int | None:
@@ -183,7 +173,7 @@ class Doubt(msgspec.Struct, frozen=True):
 
     @property
     def identity(self) -> tuple[DoubtKind, str]:
-        """The key by which the doubts of several runs are grouped. Releases before 0.7.0 stored no subject."""
+        """The key by which the doubts of several runs are grouped."""
         return self.kind, self.subject or self.text
 
 
@@ -202,10 +192,10 @@ class OmissionKind(StrEnum):
     SPARE = "spare"  # such a node, if it may be idle by design, by its number
     WITNESS = "witness"  # a node that is known to get no writes, by its number
     MEMBER = "member"  # a node that may be a witness, because no write was seen on it, by its number
-    REPLICA = "replica"  # a node on which the edition expects the writes, but none was seen, by its number
+    REPLICA = "replica"  # a node that should show the writes, but none was seen, by its number
     UNCONFIRMED = "unconfirmed"  # a failure beside other runs that did not recur alone, by its anomaly if it has one
     TRAFFIC = "traffic"  # the network, which no node used; it has no subject
-    OTHER = "other"  # Releases before 0.7.0 stored no kind.
+    OTHER = "other"  # an omission that was stored without a kind
 
 
 class Omission(msgspec.Struct, frozen=True):

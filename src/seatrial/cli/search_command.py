@@ -29,7 +29,7 @@ from seatrial.harness.search.present.reports import Reports
 from seatrial.harness.search.present.summary import format_junit, format_summary
 from seatrial.harness.search.record.journal import Ended
 from seatrial.harness.search.record.result import SearchResult
-from seatrial.harness.search.resuming import Earlier, with_accepted_operations
+from seatrial.harness.search.resuming import Earlier
 from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.trial.judge.verdict import amended
 from seatrial.harness.trial.runners.coverage_command import (
@@ -70,7 +70,6 @@ def search_command(
     earlier = Earlier.load(space.driver.name, space.base, findings_file, resume)
     if "seed" not in space.fixed and earlier.memory.seed is not msgspec.UNSET:
         space = replace(space, base=structs.replace(space.base, seed=earlier.memory.seed))
-    space = with_accepted_operations(space, earlier.stored)
     space = replace(space, reports_coverage=lcov is not None or has_users_program(space.base))
     with new_output(out, fresh_directory(space.base)) as root, preparations.noted_by(progress.note):
         pool = (

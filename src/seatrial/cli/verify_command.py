@@ -145,11 +145,11 @@ def _verify_all(
 
 def _verify(subject: Subject, bench: Bench, progress: VerifyProgress) -> Verification:
     _note(f"verifying {subject.title}")
-    if subject.fallback:
-        _note(subject.fallback)
+    for text in filter(None, (subject.fallback, *subject.differences)):
+        _note(text)
     old_build = OldBuild(subject, bench, _note)
     with templates.kept():  # A bundle's program runs in this process.
-        return verify(
+        evidence = verify(
             subject.trial,
             old_build.measured_so_far(),
             replace(bench, has_time=progress.has_time),
@@ -162,6 +162,8 @@ def _verify(subject: Subject, bench: Bench, progress: VerifyProgress) -> Verific
             old=old_build,
             on_progress=progress.update,
         )
+    evidence.obstacle = evidence.obstacle or "; ".join(subject.differences)
+    return evidence
 
 
 def _note(text: str) -> None:

@@ -53,7 +53,7 @@ class OldBuild:
         measured = subject.measured
         if subject.fallback:
             return measured
-        # A release before 0.10.0 has counted the runs that had only a similar finding too, without saying which.
+        # A measurement without outcomes may include runs that had only a similar finding.
         if measured.has_unknown_runs and subject.scope.resembles_other_finding and self._script is not None:
             measured = structs.replace(measured, failed=0, runs=0, outcomes=UNSET)
         return measured.including(_with_counts(subject.run))
@@ -117,7 +117,7 @@ class OldBuild:
 
 
 def _with_counts(run: RunDirectory) -> RunSummary:
-    """Return the result of a run. Releases before 0.7.0 stored no counts, so they are taken from its records."""
+    """Return the result of a run. If its verdict has no counts, they are taken from its records."""
     summary = load_summary(run.verdict)
     if summary.established or not summary.acknowledged:
         return summary

@@ -82,15 +82,11 @@ class Scope:
 
     def counts(self, problem: Problem) -> bool:
         """Return whether a problem stands against a fix."""
-        if any(signature.anomaly in self.anomalies for signature in problem.signatures):
-            return True
-        return not any(map(self.is_of_other_finding, problem.signatures))
+        return problem.signature.anomaly in self.anomalies or not self.is_of_other_finding(problem.signature)
 
     def is_ambiguous(self, problem: Problem) -> bool:
         """Return whether the search has listed a problem under the finding, but the title names another kind."""
-        if any(signature.anomaly == self.titled for signature in problem.signatures):
-            return False
-        return any(signature in self.related for signature in problem.signatures)
+        return problem.signature.anomaly != self.titled and problem.signature in self.related
 
     def is_related(self, problem: Problem) -> bool:
         """Return whether a problem may be the same bug: it does the same harm, to the statuses or else to clients."""
@@ -101,9 +97,7 @@ class Scope:
 
     def is_recurrence(self, problem: Problem) -> bool:
         """Return whether a problem of the old build counts towards the finding's rate of failure."""
-        if self.signature in problem.signatures:
-            return True
-        return self.signature.recurs_as(problem) and not any(map(self.is_of_other_finding, problem.signatures))
+        return self.signature.recurs_as(problem) and not self.is_of_other_finding(problem.signature)
 
     @property
     def resembles_other_finding(self) -> bool:
@@ -136,6 +130,7 @@ class Subject:
     Attributes:
         kinds: The faults of the trials that are drawn beside the script.
         fallback: The reason why it runs without the engine, or "".
+        differences: The ways in which its trial differs from the one that failed. With any, passes show no fix.
     """
 
     title: str
@@ -144,6 +139,7 @@ class Subject:
     trial: Trial
     kinds: Collection[str]
     fallback: str = ""
+    differences: Sequence[str] = ()
 
     @property
     def measured(self) -> Reproduction:
@@ -172,6 +168,7 @@ def subjects_in(directory: Path, anomaly: str | None, changes: Mapping[str, Any]
             trial=trial,
             kinds=listing.requested_faults or kinds,
             fallback=fallback,
+            differences=Trial.differences_of(run.trial),
         )
 
     named = Listing.finding_called(directory)
@@ -263,7 +260,7 @@ def _signatures_of(run: RunDirectory) -> list[Signature]:
     except MalformedVerdict as error:
         raise BadTrial(str(error)) from error
     signatures = [one.signature for one in summary.problems]
-    if not signatures:  # The verdicts of release 0.5 and earlier have no signatures.
+    if not signatures:  # A stored verdict may have only anomalies.
         signatures = [Signature(one.name) for _, one in summary.anomalies]
     if not signatures:
         raise BadTrial(f"the run in {run.root} had no anomaly, so there is no fix to verify")

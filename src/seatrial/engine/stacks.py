@@ -192,9 +192,8 @@ def waiters_of(stacks: Sequence[Stack], symbols: Symbols) -> list[Waiters]:
     at_start = [symbols.thread_of(stack) for stack in stacks if stack.occasion is Occasion.START]
     idle = {thread.frames for thread in at_start}
     threads, *later_looks = _looks_at_outage(stacks, symbols) or [[]]
-    waiting = {thread for thread in threads if _is_stuck(thread, idle)}
-    stuck = waiting - _moved_on(threads, later_looks)
-    blamed, formerly_blamed = _blamed(stuck, threads), _blamed(waiting, threads)
+    stuck = {thread for thread in threads if _is_stuck(thread, idle)} - _moved_on(threads, later_looks)
+    blamed = _blamed(stuck, threads)
 
     def group_of(thread: Thread) -> Waiters:
         frames = thread.frames[:FRAMES_KEPT]
@@ -204,7 +203,6 @@ def waiters_of(stacks: Sequence[Stack], symbols: Symbols) -> list[Waiters]:
             thread.waits_for,
             is_stuck=thread in stuck or thread in blamed,
             is_blamed=thread in blamed,
-            was_blamed=None if blamed == formerly_blamed else thread in formerly_blamed,
         )
 
     groups = [group._replace(count_of_threads=count) for group, count in Counter(map(group_of, threads)).items()]

@@ -23,16 +23,14 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from types import EllipsisType
-from typing import TYPE_CHECKING, Annotated, Any, ClassVar
+from typing import Annotated, Any, ClassVar
 
 import msgspec
 
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
-from seatrial.former_names import link_renamed_attributes
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import AlreadyStarted, CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
-from seatrial.harness.cluster.graceful_stops import ENDLESS_S
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.status import StatusByNode, of_group
 from seatrial.harness.faults.roles import node_with
@@ -53,14 +51,9 @@ CENTURY_MS = 100 * 365 * 86_400_000  # clocks count nanoseconds in 64 bits
 Delay = Annotated[float, msgspec.Meta(ge=0, le=CENTURY_MS)]
 Period = Annotated[float, msgspec.Meta(gt=0, le=CENTURY_MS)]
 
-RENAMED_ATTRIBUTES = {"crash": "kills_only", "by_name": "explicit_only", "on_us": "duration_range_us"}
-
 
 class NoTarget(ClusterError):
     """No node currently matches the target. Nothing was done."""
-
-
-NothingToHit = NoTarget  # its name in older releases
 
 
 class FaultFailed(ClusterError):
@@ -196,14 +189,8 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     # The settings with which the fault is most likely to take effect. They are used if it has had none.
     broadest: ClassVar[Mapping[str, Any]] = {}
 
-    if TYPE_CHECKING:  # The names in older releases, which `link_renamed_attributes` defines.
-        crash: ClassVar[bool]
-        by_name: ClassVar[bool]
-        on_us: ClassVar[tuple[int, int] | None]
-
     def __init_subclass__(cls, **settings: Any) -> None:
         super().__init_subclass__(**settings)
-        link_renamed_attributes(cls, RENAMED_ATTRIBUTES)
         if "name" not in vars(cls):
             cls.name = plugins.kebab(cls.__name__)
 
@@ -262,9 +249,6 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         raise TypeError(f"{type(self).__name__} has no method inject")
 
 
-link_renamed_attributes(Fault, RENAMED_ATTRIBUTES)
-
-
 @asynccontextmanager
 async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rng) -> AsyncIterator[Injection]:
     """Keep the fault active during the block.
@@ -321,8 +305,7 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
     excusing = targets if fault.may_exit else ()
     cluster.may_exit.update(excusing)
     try:
-        stopping_s = ENDLESS_S if cluster.has_engine and Trait.GRACEFUL in fault.traits else 0
-        await reached(begun, "begun", BEGIN_TIMEOUT_S + starting_s + stopping_s)
+        await reached(begun, "begun", BEGIN_TIMEOUT_S + starting_s)
         yield injection
     finally:
         over.set()

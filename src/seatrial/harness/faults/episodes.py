@@ -1,8 +1,6 @@
 """Composes episodes. An episode is a short sequence of faults, scaled to the system's failover time.
 
 A compound episode combines several outages to expose recovery bugs. `catalogue` lists all kinds of episode.
-
-Invariant: the random draws keep their order, because the trials that release 0.2 stored hold no plan.
 """
 
 from __future__ import annotations
@@ -14,10 +12,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
-from seatrial.assumptions import Edition
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
-from seatrial.harness.cluster.additions import Addition
 from seatrial.harness.cluster.driver import TOTAL_CRASHES
 from seatrial.harness.cluster.machine_faults import FileCall
 from seatrial.harness.cluster.status import majority_of
@@ -74,7 +70,6 @@ class Setting:
         has_operations: Whether a workload sends the system's declared operations.
         has_user_workload: Whether the user has written a workload, whose requests may also be such operations.
         majority_wait_us: The time in which a majority must serve without a node, or 0 if that is not expected.
-        tests_any_minority: Whether that is also tested with pauses and cuts, and for each node.
         may_spare_a_node: False if the system says that it does not serve without all its nodes.
         writes_need_all_nodes: Whether its only client acknowledges a write only once every node has it.
         tells_state: Whether the statuses have a position or a digest, or None if only a run can show that.
@@ -82,8 +77,6 @@ class Setting:
         has_registers: Whether a workload writes keys, so that writes can show which node acknowledges them.
         is_leaderless: Whether the system declares that it has no leader.
         has_sole_writer: Whether an earlier run has shown that only one node acknowledges writes.
-        edition: The system's edition, without which it gets no newer scenario.
-        additions: The scenarios of edition 0.9 that it gets.
     """
 
     nodes: int
@@ -98,7 +91,6 @@ class Setting:
     has_operations: bool = False
     has_user_workload: bool = False
     majority_wait_us: int = 30 * SECOND_US
-    tests_any_minority: bool = True
     may_spare_a_node: bool = True
     writes_need_all_nodes: bool = False
     tells_state: bool | None = True
@@ -106,8 +98,6 @@ class Setting:
     has_registers: bool = False
     is_leaderless: bool = False
     has_sole_writer: bool = False
-    edition: Edition = Edition.BASE
-    additions: Collection[Addition] = frozenset()
 
     @property
     def can_probe_leader(self) -> bool:
@@ -115,9 +105,8 @@ class Setting:
 
     @property
     def finds_leader(self) -> bool:
-        """Whether the targets `leader` and `follower` are known to work. A probe is a request of edition 0.8."""
-        may_probe = self.can_probe_leader and self.edition.includes(Edition.V0_8)
-        return self.tells_leader or (may_probe and self.has_sole_writer)
+        """Whether the targets `leader` and `follower` are known to work."""
+        return self.tells_leader or (self.can_probe_leader and self.has_sole_writer)
 
     @property
     def failover_us(self) -> int:
@@ -167,7 +156,7 @@ class Episode:
     def of(cls, faults: Sequence[PlannedFault]) -> Episode:
         """Return the episode that a plan stores as these faults."""
         first = faults[0]
-        # Release 0.5 stored no purpose. Its upgrades were the required episodes with that fault.
+        # In a plan that states no purpose, the upgrades are the required episodes with that fault.
         purpose = first.purpose or (UPGRADE_PURPOSE if first.required and first.kind == Upgrade.name else "")
         return cls(name=first.episode_name, purpose=purpose, faults=faults, load=first.load, required=first.required)
 

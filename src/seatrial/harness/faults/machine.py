@@ -192,7 +192,7 @@ class ShortWrite(Fault):
 
     needs: ClassVar[str] = "calls"
     may_exit: ClassVar[bool] = True
-    explicit_only: ClassVar[bool] = True  # A search adds it from edition 0.8 on.
+    explicit_only: ClassVar[bool] = True  # A search adds it by itself.
     files: str = "*"
     times: Annotated[int, msgspec.Meta(ge=0)] = 1
 

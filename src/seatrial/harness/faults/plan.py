@@ -246,41 +246,20 @@ class FaultPlan:
     @classmethod
     def from_data(cls, data: Iterable[Mapping[str, Any]]) -> Self:
         """Parse a plan. Raises ValueError that names the fault and its problem."""
-        faults = [_read(number, raw) for number, raw in enumerate(without_obligations(list(data)))]
+        faults = [_read(number, raw) for number, raw in enumerate(data)]
         return cls(tuple(sorted(faults, key=lambda fault: fault.at_us)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pace:
-    """The timing of a plan: the ranges of fault durations (`on_us`) and of pauses between faults (`calm_us`).
-
-    Set `wide` for a system that needs seconds to fail over. It has these effects:
-
-    - The duration of an outage is drawn either from the upper half of the range, or log-uniformly from all of it.
-    - Longer outages are followed by longer pauses.
-    - Outages can overlap if the cluster tolerates two failures.
-    - Some crashes take down every node.
-    """
+    """The timing of a plan: the ranges of fault durations (`on_us`) and of pauses between faults (`calm_us`)."""
 
     on_us: tuple[int, int]
     calm_us: tuple[int, int]
-    wide: bool = False
-
-    def quickened(self, share: float) -> Pace:
-        """Return a copy whose fault durations and pauses are multiplied by the factor `share`.
-
-        If `wide` is set, only the maximum duration is scaled.
-        """
-        if self.wide:
-            return replace(self, on_us=(self.on_us[0], max(self.on_us[0], int(self.on_us[1] * share))))
-        on, calm = self.on_us, self.calm_us
-        return Pace(
-            on_us=(int(on[0] * share), int(on[1] * share)), calm_us=(int(calm[0] * share), int(calm[1] * share))
-        )
 
 
 STEADY = Pace(on_us=(1_200_000, 1_800_000), calm_us=(600_000, 1_000_000))
-# The pace of a plan with only crashes: about one per second. It takes that many to hit a bug between two disk writes.
+# The pace of a series of crashes: about one per second. It takes that many to hit a bug between two disk writes.
 RAPID = Pace(on_us=(200_000, 500_000), calm_us=(500_000, 800_000))
 FIRST_AT_US = (500_000, 1_000_000)
 
@@ -343,11 +322,6 @@ def parse_kinds(text: str) -> tuple[Choice, ...]:
     return tuple(choices)
 
 
-def wide_pace(shortest_s: float, longest_s: float) -> Pace:
-    """Return the timing for a system that needs seconds to fail over, with fault durations in the given range."""
-    return Pace(on_us=(round(shortest_s * SECOND_US), round(longest_s * SECOND_US)), calm_us=STEADY.calm_us, wide=True)
-
-
 def require_support(choices: Sequence[Choice], nodes: int, tells_leader: bool) -> None:
     """Check that a cluster with this many nodes supports the requested faults.
 
@@ -401,24 +375,6 @@ def spare_faults(choices: Sequence[Choice], seed: int, tells_leader: bool) -> li
 
 
 PLANNED_KEYS = tuple(key.name for key in fields(PlannedFault))  # The first four are required.
-
-
-def without_obligations(data: Sequence[Mapping[str, Any]]) -> Iterable[Mapping[str, Any]]:
-    """Yield the faults of a stored plan, with the key `obligation` of release 0.4 converted to the current keys.
-
-    In that release, the obligation's name and its position in the plan implied the load.
-    """
-    load_by_suffix = {" at rest": Load.AT_REST, " idle nodes": Load.IDLE, " under latency": Load.SINGLE_WRITES}
-    for raw in data:
-        fault = dict(raw)
-        if name := fault.pop("obligation", ""):
-            # The plan ended with an outage whose node recovered without load, unless that hit the leader or all nodes.
-            is_closing_outage = raw is data[-1] and raw.get("target") not in (Target.LEADER, Target.ALL)
-            load_by_position = Load.QUIET_RECOVERY if is_closing_outage else Load.STEADY
-            loads_by_name = [load for suffix, load in load_by_suffix.items() if str(name).endswith(suffix)]
-            load = loads_by_name[0] if loads_by_name else load_by_position
-            fault |= {"episode_name": name, "load": load, "required": True}
-        yield fault
 
 
 def _read(number: int, raw: Mapping[str, Any]) -> PlannedFault:

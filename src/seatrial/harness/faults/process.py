@@ -19,9 +19,7 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
-from seatrial.harness.cluster.graceful_stops import ENDLESS_S, PROMPT_S, prompt_stops
 from seatrial.harness.cluster.node_group import ExitReport
 from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.faults.base import Effect, Fault, Period, start_again
@@ -116,8 +114,7 @@ class KillAll(Kill):
 class Terminate(Kill):
     """Stop nodes gracefully with SIGTERM, and restart them afterwards.
 
-    A node that has not exited after `grace_ms` is killed, as a service manager would do. Under the engine, a system
-    without an edition may get 600 s in place of 30 s or more, to tell a slow stop from an endless one.
+    A node that has not exited after `grace_ms` is killed, as a service manager would do.
     """
 
     storm_weight: ClassVar[int] = 1
@@ -126,40 +123,13 @@ class Terminate(Kill):
     kills_only: ClassVar[bool] = False
 
     async def end(self, cluster: Cluster, node: int) -> ExitReport:
-        return await self._stop(cluster, node, self.grace_ms / 1000)
-
-    async def _end_all(self, cluster: Cluster, nodes: tuple[int, ...]) -> Sequence[ExitReport]:
-        if len(nodes) != 1 or not self._waits_for_slow_stop(cluster):
-            return await super()._end_all(cluster, nodes)
-        cluster.is_awaiting_stop = True
-        try:
-            reports = await finish_all([self._stop(cluster, nodes[0], ENDLESS_S)])
-        finally:
-            cluster.is_awaiting_stop = False
-        cluster.has_endless_stop = bool(reports[0].forced)
-        return reports
-
-    async def _stop(self, cluster: Cluster, node: int, grace_s: float) -> ExitReport:
+        grace_s = self.grace_ms / 1000
         try:
             report = await cluster.terminate(node, grace_s)
         except DeadlineExceeded:  # Otherwise the node could exit after the fault has ended, and would stay down.
             killed = await cluster.kill(node)
             report = replace(killed, forced=killed.processes)
-        cluster.has_stopped_gracefully |= not report.forced
         return replace(report, grace_s=grace_s)
-
-    def _waits_for_slow_stop(self, cluster: Cluster) -> bool:
-        """Return whether a longer wait is cheap, and is the only way to judge this stop."""
-        if not cluster.has_engine or not PROMPT_S <= self.grace_ms / 1000 < ENDLESS_S:
-            return False
-        if cluster.has_endless_stop:  # One is evidence enough.
-            return False
-        if not cluster.has_stopped_gracefully:  # The system may ignore the signal.
-            return False
-        if len(cluster.connected_majority() or ()) < len(cluster.nodes):
-            return False
-        check = prompt_stops(is_promised=cluster.driver.stops_promptly is not False)
-        return check.assumes.holds and not check.applies_in(edition_of(cluster.driver))
 
     def proves(self, report: ExitReport) -> bool:
         return True

@@ -69,8 +69,7 @@ class Agenda:
             return [self._worst_finding]
         if self._is_finding_leader:
             return []
-        # Editions differ only in the checklist's share of the time, within which an item is early.
-        opening: list[Source] = [self._early_item, self._first_cohort, self._first_trial, self._late_item]
+        opening: list[Source] = [self._next_item, self._first_cohort, self._first_trial]
         further: list[Source] = [self._cohort_with_replicas, self._item_again, self._item_with_full_wait, self._trial]
         return [self._retry, *opening, self._early_rounds, self._finding, *further]
 
@@ -89,7 +88,7 @@ class Agenda:
         """Whether the account of the opening may still be needed."""
         if any(task.phase in (Phase.OPENING, Phase.DECIDING) for task in self._state.running):
             return True
-        return not self._drawn or (self._opening.has_quick_trials and self._accounts.has_time(Phase.OPENING))
+        return not self._drawn or self._opening.has_quick_trials
 
     @property
     def is_on_checklist(self) -> bool:
@@ -134,15 +133,8 @@ class Agenda:
         is_running = any(task.purpose == Item(ItemName.REPLICATION) for task in self._state.running)
         return is_running and not self._state.campaign.facts.knows(Topic.LEADER)
 
-    def _early_item(self) -> Task | None:
-        return self._next_item() if self._accounts.is_checklists_turn else None
-
-    def _late_item(self) -> Task | None:
-        """The items that the checklist's share has left over may use the rest of `--time-limit`."""
-        return self._next_item() if self._accounts.has_limit else None
-
     def _next_item(self) -> Task | None:
-        return self._item_task(self._opening.next_quick_trial(self._state.space), self._accounts.phase_of_items)
+        return self._item_task(self._opening.next_quick_trial(self._state.space), Phase.DECIDING)
 
     def _item_again(self) -> Task | None:
         """Return a further trial of an item that lacks evidence."""

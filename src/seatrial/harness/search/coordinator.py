@@ -14,14 +14,10 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.assumptions import Edition
-from seatrial.harness.cluster.additions import majority_serves
-from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search import cut_runs
 from seatrial.harness.search.agenda import Agenda
 from seatrial.harness.search.checklist.opening import (
-    items_of_later_editions,
     planned_items,
     why_no_checklist,
     with_evidence,
@@ -88,8 +84,6 @@ class Coordinator:
         self.accounts = Accounts(
             limit,
             repeats.budget_s,
-            has_edition=edition_of(space.driver) is not Edition.BASE,
-            needs_checklist=any(item.is_required for item in began.checklist),
             has_checklist=any(not item.obstacle for item in began.checklist),
             has_cohorts=repeats.runs is None and may_have_cohorts(space),
             stored=len(earlier.stored),
@@ -356,7 +350,6 @@ def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier, limit: TimeL
         stored=earlier.stored,
         given=earlier.given,
         checklist=planned_items(space, space.base.seed + earlier.memory.drawn, obstacle),
-        withheld_items=items_of_later_editions(space),
         facts=first_facts(space),
-        majority_serves=majority_serves(space.driver),
+        majority_serves=space.driver.majority_serves,
     )

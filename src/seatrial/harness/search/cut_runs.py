@@ -41,7 +41,7 @@ def _new_problems(trial: Trial, run: RunSummary, stored: Sequence[StoredFinding]
     cause = partial(Cause, faults=kinds, nodes=trial.nodes, has_deposed_leader=True, majority_stops=kinds)
 
     def may_be_accepted(problem: Problem) -> bool:
-        seen = cause(signature=problem.signature, former=problem.former)
+        seen = cause(signature=problem.signature)
         return any(entry.accepted and explains(entry.known, seen) is not Fit.NO for entry in stored)
 
     return [problem for problem in counted_problems(trial, run) if not may_be_accepted(problem)]

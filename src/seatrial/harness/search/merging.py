@@ -35,7 +35,7 @@ def journals_to_merge(directories: Sequence[Path]) -> list[Journal]:
             raise BadTrial(f"{directory} is not a directory")
         journal = Journal.open(directory / JOURNAL)
         if journal is None:
-            raise BadTrial(f"{directory} has no {JOURNAL}; the results of merges and of 0.6.0 cannot be merged")
+            raise BadTrial(f"{directory} has no {JOURNAL}; only the directory of a search that wrote one can be merged")
         by_id[journal.began.id] = journal
     systems = sorted({_system_of(journal) for journal in by_id.values()})
     if len(systems) > 1:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import msgspec
 from msgspec import structs
 
 from seatrial.harness.output.rundir import write_whole
-from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.examination import doubts_of
 from seatrial.harness.search.findings.stored_findings import (
     StoredFinding,
@@ -143,18 +142,3 @@ def copy_journals(journals: Sequence[Journal], root: Path) -> None:
     for journal in journals:
         (root / OTHERS).mkdir(exist_ok=True)
         shutil.copyfile(journal.path, place_of_copy(root, journal.began))
-
-
-def with_accepted_operations(space: Space, stored: Sequence[StoredFinding]) -> Space:
-    """Keep a named system's earlier operations while a finding of theirs is accepted. Others would rename that bug."""
-    newest = space.base.operations_edition
-    accepted = {entry.operations_edition: entry for entry in reversed(stored) if entry.accepted}
-    edition = next((one for one in ("0.6", "0.7") if one in accepted and one != newest), None)
-    if edition is None or newest in (None, "0.6"):
-        return space
-    omission = (
-        f"not tested: the operations of the edition {newest}, because the accepted finding "
-        f"'{accepted[edition].title}' has the earlier ones; remove its entry, search again, and accept the new finding"
-    )
-    base = msgspec.structs.replace(space.base, operations_edition=edition)
-    return replace(space, base=base, omitted=(*space.omitted, omission))

@@ -53,6 +53,8 @@ class Retries:
         state.note(f"trying the stored finding: {entry.title}")
         base = structs.replace(state.first_space.base, workloads=state.space.base.workloads)
         trial = entry.trial_for(structs.replace(base, deletions=state.campaign.facts.deletions))
+        for difference in entry.differences_in(trial.system):
+            state.note(difference)
         budget = MEASURED if entry.reproduction.failed else UNMEASURED
 
         def note_progress(so_far: Verification) -> None:
@@ -79,7 +81,7 @@ class Retries:
             draw=similar_trials(trial, entry.cause.faults),
             on_progress=note_progress,
         )
-        verification.obstacle = verification.obstacle or _why_not_comparable(entry, trial)
+        verification.obstacle = verification.obstacle or _why_no_fix_is_shown(entry, trial, verification)
         state.campaign.add_verification(entry, verification)
 
 
@@ -89,7 +91,12 @@ def recurs_as(stored: Sequence[StoredFinding], signature: Signature, other: Prob
     return other.signature == signature or (other.signature.resembles(signature) and not is_accepted)
 
 
-def _why_not_comparable(entry: StoredFinding, trial: Trial) -> str:
+def _why_no_fix_is_shown(entry: StoredFinding, trial: Trial, verification: Verification) -> str:
+    """Return why the passes of an entry's script prove nothing, however many they are, or ""."""
+    if new := entry.new_among(verification.of_script):
+        return f"its script now gives {new[0].describe()}, which may be the same bug under another signature"
+    if differences := entry.differences_in(trial.system):
+        return "; ".join(differences)
     if entry.reproduction.failed and not entry.reproduction.has_baseline:
         return NO_BASELINE
     if entry.measured_in not in ("", trial.environment):

@@ -43,7 +43,7 @@ def draw_minority(scope: Scope, rng: Rng) -> Episode | None:
     crashes = untargeted(scope.choices, is_crash)[:1]
     pauses = untargeted(scope.choices, lambda choice: choice.has(Trait.OUTAGE) and choice.has(Trait.FREEZES_PROCESS))
     silences = [*pauses[:1], *untargeted(scope.choices, is_cut)[:1]]
-    kinds = [*crashes, *silences] if setting.tests_any_minority else crashes
+    kinds = [*crashes, *silences]
     if setting.nodes < 3 or not kinds or not setting.majority_wait_us:
         return None
     outages = _Outages(setting, rng)
@@ -51,8 +51,6 @@ def draw_minority(scope: Scope, rng: Rng) -> Episode | None:
         outages.add_crashes(kind)
         if transfers := untargeted(scope.choices, lambda choice: choice.is_a(TransferLeadership)):
             outages.add_transfer(kind, transfers[0])
-    if not setting.tests_any_minority:
-        return Episode(name=NAME, faults=outages.faults, load=Load.SERVED)
     for kind in silences:
         for target in (Target.FOLLOWER, Target.LEADER) if setting.tells_leader else (Target.ONE,):
             outages.add_lasting(kind, target)
@@ -70,9 +68,8 @@ class _Outages:
         self.faults: list[PlannedFault] = []
         self._setting = setting
         self._rng = rng
-        self._wait_us = round(MARGIN * setting.majority_wait_us)
-        if setting.tests_any_minority:  # Writes may succeed until the others have noticed the outage.
-            self._wait_us += setting.failover_us
+        # Writes may succeed until the others have noticed the outage.
+        self._wait_us = round(MARGIN * setting.majority_wait_us) + setting.failover_us
 
     def add_crashes(self, kind: str) -> None:
         setting, until = self._setting, Trigger(writes=WRITES, patient=True)

@@ -13,7 +13,6 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.fault_traits import Trait
-from seatrial.harness.cluster.additions import Addition
 from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.cluster.survival import total_crash_of
 from seatrial.harness.faults.episodes import (
@@ -105,8 +104,7 @@ def leader_killed_after_election(scope: Scope) -> list[Episode]:
     """First start a follower while the leader is down. It campaigns if the system elects its leader at all."""
     setting = scope.setting
     kind = _required(next(iter(untargeted(scope.choices, _is_abrupt)), None), "kill")
-    may_count = setting.majority_wait_us and setting.tests_any_minority
-    if not (may_count and setting.tells_leader and setting.may_crash_all(kind)):
+    if not (setting.majority_wait_us and setting.tells_leader and setting.may_crash_all(kind)):
         raise Impossible("no election would make a stall a failure")
     follower = PlannedFault(at_us=0, duration_us=2 * DOWN_US, kind=kind, target=Target.FOLLOWER)
     leader = replace(_outage(scope, kind, Target.LEADER, _patience_us(scope)), at_us=DOWN_US)
@@ -263,7 +261,7 @@ def leaders_killed(scope: Scope) -> list[Episode]:
 
 def _wait_for_successor(scope: Scope) -> tuple[int, Load]:
     """Return the longest outage of a leader in a quick series, and the load. If a stall is a bug, both can show it."""
-    if Addition.MAJORITY_SERVES in scope.setting.additions and scope.setting.majority_wait_us:
+    if scope.setting.majority_wait_us:
         return _judged_outage_us(scope), Load.SERVED_SINGLE_WRITES
     return _patience_us(scope), Load.SINGLE_WRITES
 
@@ -322,8 +320,7 @@ def split_evenly(scope: Scope) -> list[Episode]:
 
 
 def writes_failed(scope: Scope) -> list[Episode]:
-    renames = {"renames": True} if Addition.FAILED_RENAMES in scope.setting.additions else {}
-    return _damaged_logs(scope, FailCall.name, restarts=1, **renames)
+    return _damaged_logs(scope, FailCall.name, restarts=1, renames=True)
 
 
 def writes_cut_short(scope: Scope) -> list[Episode]:
@@ -335,8 +332,7 @@ def _damaged_logs(scope: Scope, kind: str, *, restarts: int, **settings: object)
     """Hit the writes of each node in turn, so that no intact replica hides a loss. Then restart all nodes."""
     _required(kind if Choice(kind) in scope.choices else None, kind)
     limit_us, settings = scope.setting.failover_us, {"times": 0, **settings}
-    least_us = round(LATE_WRITE * limit_us) if Addition.FAILED_RENAMES in scope.setting.additions else 0
-    until = Trigger(writes=FEW, patient=True, after_us=least_us)
+    until = Trigger(writes=FEW, patient=True, after_us=round(LATE_WRITE * limit_us))
     damages = [
         PlannedFault(at_us=0, duration_us=limit_us, kind=kind, target=node, settings=settings, until=until)
         for node in _each_node(scope)
@@ -444,7 +440,7 @@ def _outages(scope: Scope, kind: str, targets: Sequence[Nodes]) -> list[Episode]
     """Return an episode for each target. If the others must serve without it, it lasts long enough to judge that."""
     setting = scope.setting
     wait_us, load = _patience_us(scope), Load.STEADY
-    if setting.majority_wait_us and (setting.tests_any_minority or is_crash(Choice(kind))):
+    if setting.majority_wait_us:
         wait_us, load = _judged_outage_us(scope), Load.SERVED
     first, *others = (_outage(scope, kind, target, wait_us) for target in targets)
     return [Episode(faults=[fault], load=load) for fault in (_after_writes(scope, first), *others)]
@@ -494,8 +490,7 @@ def _judged_outage_us(scope: Scope) -> int:
 
 def _second_outage_us(scope: Scope) -> int:
     """Return the wait for writes that need a node which has returned. A stall shows that it has not caught up."""
-    is_judged = scope.setting.majority_wait_us and scope.setting.tests_any_minority
-    return _judged_outage_us(scope) if is_judged else _patience_us(scope)
+    return _judged_outage_us(scope) if scope.setting.majority_wait_us else _patience_us(scope)
 
 
 def _follower(scope: Scope) -> Nodes:

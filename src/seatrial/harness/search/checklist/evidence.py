@@ -22,7 +22,6 @@ from seatrial.checkers.problems import OmissionKind
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.harness.cluster.snapshots import reports_receiving
 from seatrial.harness.cluster.survival import NOT_TESTED
-from seatrial.harness.drivers.registry import is_named
 from seatrial.harness.faults.generators.plain import WITNESS, is_auxiliary
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import Target
@@ -52,7 +51,6 @@ class Records:
 
     Attributes:
         witnesses: The nodes that are not meant to get the writes.
-        is_editable: Whether the description of the system is the user's own, so that advice about it helps.
     """
 
     plan: FaultPlan
@@ -60,7 +58,6 @@ class Records:
     counts: Sequence[Count]
     witnesses: Collection[int] = ()
     workloads: Collection[str] = ()
-    is_editable: bool = True
 
     @property
     def faults(self) -> list[Span]:
@@ -93,7 +90,7 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
     )
     witnesses = witnesses_in(summary.not_tested)
     plan = FaultPlan.from_data(trial.plan)
-    records = Records(plan, timeline, counts, witnesses, trial.workloads, is_editable=not is_named(trial.system))
+    records = Records(plan, timeline, counts, witnesses, trial.workloads)
     evidence = _further_outage_before(examination.failures, records) or evidence_in(name, records)
     return structs.replace(examination, item=evidence)
 
@@ -114,7 +111,7 @@ def evidence_in(name: ItemName, records: Records) -> ItemEvidence:
     if missed_faults:
         evidence = missed_faults[0]
     elif stalls:
-        reason = needs.SERVED.describe_absence(_named(stalls[0].nodes), gives_advice=records.is_editable)
+        reason = needs.SERVED.describe_absence(_named(stalls[0].nodes))
         evidence = ItemEvidence(Needs.UNMET, reason)
     return structs.replace(evidence, failover_s=_failover_s(name, records))
 
@@ -141,7 +138,7 @@ def _of_needs(needed: Sequence[Need], records: Records) -> ItemEvidence:
                 return lacking(reason, need.lack and Lack.REPLICA)
         texts = {node: _text_of(need, records.counts, node) for node in nodes}
         if unseen := [node for node, text in texts.items() if text is None]:
-            return lacking(need.describe_absence(_named(unseen), gives_advice=records.is_editable), need.lack)
+            return lacking(need.describe_absence(_named(unseen)), need.lack)
         shown += _sentences(texts)
     return ItemEvidence(Needs.MET, "; ".join(shown))
 
@@ -207,8 +204,7 @@ def _further_outage_before(failures: Sequence[Failure], records: Records) -> Ite
                     f"its trial found an anomaly, but only after a {event.fault} of {node_names(event.targets)}, "
                     "which may have been the leader"
                 )
-                advice = f"; {needs.ADD_POSITION}" if records.is_editable else ""
-                return ItemEvidence(Needs.UNMET, reason + advice, lack=Lack.OWN_FAULT)
+                return ItemEvidence(Needs.UNMET, f"{reason}; {needs.ADD_POSITION}", lack=Lack.OWN_FAULT)
     return None
 
 

@@ -30,7 +30,7 @@ class ItemRun:
         failures: The problems that a search counts.
         known_outages: The findings that it has met without waiting them out.
         documented: The problems that the system's manual permits.
-        warnings: What would be problems under a later edition.
+        warnings: The problems that a stored run has only as warnings. They keep its item from passing.
         doubts: Why it is no pass, apart from `ineffective_faults`.
         outsiders: A sentence on the nodes that took no part in the cluster, or "".
     """

@@ -22,16 +22,12 @@ OUT_OF_TIME: Final = "its trial did not run in time; use `seatrial search` with 
 
 
 class PlannedItem(msgspec.Struct, frozen=True, kw_only=True):
-    """An item at the start of a search. Its trials have `seed`, unless there is an `obstacle` to any.
-
-    If it `is_required`, a search that has had no time for it is not VALID.
-    """
+    """An item at the start of a search. Its trials have `seed`, unless there is an `obstacle` to any."""
 
     name: str
     title: str
     seed: int
     obstacle: str = ""
-    is_required: bool = False
 
 
 class ShownItem(msgspec.Struct, frozen=True, kw_only=True):
@@ -108,8 +104,8 @@ class Checklist:
 
     @property
     def missed(self) -> set[str]:
-        """The required items for which there was no time."""
-        return {item.name for item in self.items if item.is_required and self.result_of(item.name).lack is Lack.TIME}
+        """The items for which there was no time. They prevent VALID."""
+        return {item.name for item in self.items if self.result_of(item.name).lack is Lack.TIME}
 
     def shown(self, replays: Mapping[str, Mapping[Signature, str]]) -> list[ShownItem]:
         """Return each item once. `replays` has its problems that are not accepted, each with its finding's command."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final
 
+from seatrial.assumptions import how_to_set
 from seatrial.checkers.counts import CountKind
 from seatrial.harness.search.draw.workloads import OPERATIONS
 from seatrial.harness.search.findings.item_evidence import Lack
@@ -46,9 +47,9 @@ class Need:
     workload: str = ""
     advice: str = ""
 
-    def describe_absence(self, nodes: str, *, gives_advice: bool) -> str:
+    def describe_absence(self, nodes: str) -> str:
         missing = self.missing.format(nodes=nodes)
-        return f"{missing}; {self.advice}" if self.advice and gives_advice else missing
+        return f"{missing}; {self.advice}" if self.advice else missing
 
 
 # These counts do not show that a value was returned. They are evidence only if the workload has no registers, so that
@@ -80,7 +81,7 @@ SERVED: Final = Need(
     Nodes.ABSENT,
     Lack.WRITES,
     advice="for a slow election, raise failover_time, and if the system needs all its nodes, "
-    "set majority_serves = false",
+    + how_to_set("majority_serves", "false"),
 )
 # The clients rest while a trial waits for a snapshot, so the writes need not continue.
 LEFT_BEHIND: Final = replace(

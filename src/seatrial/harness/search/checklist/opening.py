@@ -11,10 +11,6 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
-from seatrial.assumptions import Edition
-from seatrial.harness.cluster.additions import Addition, additions_of
-from seatrial.harness.cluster.driver_edition import edition_of
-from seatrial.harness.drivers.notices import lacks_newest_edition
 from seatrial.harness.faults.episodes import Episode, Scope, plan_of
 from seatrial.harness.faults.generators.plain import (
     ENOUGH_WRITES,
@@ -35,7 +31,7 @@ from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, SECOND_US, FaultPlan
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.search.checklist.evidence import examine_item
 from seatrial.harness.search.checklist.items import Checklist, PlannedItem
-from seatrial.harness.search.checklist.table import CHECKLIST, Item, ItemName, items_of, withheld_items
+from seatrial.harness.search.checklist.table import CHECKLIST, Item, ItemName
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.item_evidence import Lack
@@ -91,25 +87,18 @@ def planned_items(space: Space, first_seed: int, obstacle: str = "") -> list[Pla
             title=item.title_for(scope.setting),
             seed=first_seed + (list(CHECKLIST).index(name) + 1) * SEED_STEP,
             obstacle=obstacle or _obstacle_to(item, space),
-            is_required=Addition.WHOLE_CHECKLIST in additions_of(space.driver),
         )
-        for name, item in items_of(scope.setting).items()
+        for name, item in CHECKLIST.items()
     ]
-
-
-def items_of_later_editions(space: Space) -> list[ItemName]:
-    """Return the items that the user would gain by declaring the newest edition."""
-    return withheld_items(_scope_of(space).setting) if lacks_newest_edition(space.driver) else []
 
 
 def why_no_checklist(space: Space, repeats: Repeats, limit_s: float) -> str:
     """Return why a search has only drawn trials, each of which tests more than an item does, or "".
 
-    A short `--time-limit` is also the budget by default, but does not excuse a checklist that must run whole.
+    A short `--time-limit` is also the budget by default, but does not excuse the checklist.
     """
     budget_s = repeats.budget_s or 0
-    is_only_limited = budget_s >= limit_s and Addition.WHOLE_CHECKLIST in additions_of(space.driver)
-    if repeats.runs is not None or (budget_s < BUDGET_S_MIN and not is_only_limited):
+    if repeats.runs is not None or budget_s < min(BUDGET_S_MIN, limit_s):
         return f"the checklist requires a --budget of at least {BUDGET_S_MIN:.0f}s, and no --repeat"
     return ""
 
@@ -163,20 +152,18 @@ class Opening:
 
     def next_quick_trial(self, space: Space) -> ItemTrial | None:
         while self.has_quick_trials:
-            is_early = Addition.EARLY_SNAPSHOTS in additions_of(space.driver)
-            self._waiting.sort(key=lambda item: _turn_of(item.name, is_snapshot_early=is_early))
+            self._waiting.sort(key=lambda item: _turn_of(item.name))
             name = self._waiting.pop(0).name
-            if started := self._start(name, space, self._first_scenario(name, space, has_enough_writes=is_early)):
+            if started := self._start(name, space, self._first_scenario(name, space)):
                 return started
         return None
 
-    def _first_scenario(self, name: str, space: Space, *, has_enough_writes: bool) -> Scenario | None:
+    def _first_scenario(self, name: str, space: Space) -> Scenario | None:
         """Return the scenario of an item that transfers state. The others have that of their row."""
-        writes_max = _writes_for_snapshot(space) if has_enough_writes else FEW_WRITES
-        effort = Effort(writes_max=writes_max, has_absence=self._has_absence(space))
+        effort = Effort(writes_max=_writes_for_snapshot(space), has_absence=self._has_absence(space))
         if name == ItemName.SNAPSHOT:
             return partial(snapshot_used, effort=effort)
-        if name == ItemName.MEMBER_REPLACED and has_enough_writes:
+        if name == ItemName.MEMBER_REPLACED:
             return partial(member_replaced, effort=effort)
         return None
 
@@ -203,7 +190,7 @@ class Opening:
     def _long_trial(self, space: Space) -> ItemTrial | None:
         """Return a trial with thousands of writes, if the item of snapshots needs one."""
         next_trial = self._next_trial_after(ItemName.SNAPSHOT)
-        if next_trial is None or not self._is_long or not edition_of(space.driver).includes(Edition.V0_7):
+        if next_trial is None or not self._is_long:
             return None
         has_absence = self._has_absence(space)
         earlier_writes = [effort.writes_max for effort in self._efforts if effort.has_absence == has_absence]
@@ -230,10 +217,10 @@ class Opening:
         return NEXT_TRIALS.get(self._checklist.result_of(name).lack)
 
 
-def _turn_of(name: str, *, is_snapshot_early: bool) -> int:
+def _turn_of(name: str) -> int:
     """`snapshot` is the costliest item, but finds the most. Its plan depends on the outcomes of the first two."""
     if name == ItemName.SNAPSHOT:
-        return 1 if is_snapshot_early else 3
+        return 1
     return 0 if name in (ItemName.REPLICATION, ItemName.FOLLOWER_DOWN) else 2
 
 

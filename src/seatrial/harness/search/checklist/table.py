@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
-from seatrial.assumptions import Edition
-from seatrial.harness.cluster.additions import Addition
 from seatrial.harness.faults.episodes import Episode, Scope, Setting
 from seatrial.harness.faults.generators import plain
 from seatrial.harness.faults.plan import FaultPlan
@@ -54,7 +52,6 @@ class Item:
         awaits_writes: Whether each fault that lasts until the other nodes have served must have ended that way.
         has_holds: Whether the engine may hold its threads. The first item shows that the system works at all.
         nodes: The number of nodes that it needs, if not the usual one.
-        addition: The addition of edition 0.9 without which a system does not get it.
     """
 
     generate: Callable[[Scope], list[Episode]]
@@ -68,7 +65,6 @@ class Item:
     awaits_writes: bool = False
     has_holds: bool = True
     nodes: int | None = None
-    addition: Addition | None = None
 
     def title_for(self, setting: Setting) -> str:
         if self.without_state and setting.tells_state is False:
@@ -81,7 +77,7 @@ class Item:
 
 
 # An item's seed follows from its position, so new items come last.
-_FIRST_ITEMS: Final = {
+CHECKLIST: Final = {
     ItemName.REPLICATION: Item(
         plain.no_fault,
         "writes reach every node, without a fault",
@@ -149,8 +145,6 @@ _FIRST_ITEMS: Final = {
         [needs.CAUGHT_UP],
         scenario="removes a member, empties it, and adds it again",
     ),
-}
-_ITEMS_OF_0_8: Final = {
     ItemName.QUORUM_LOST: Item(
         plain.quorum_lost,
         "the quorum is lost and regained",
@@ -199,14 +193,11 @@ _ITEMS_OF_0_8: Final = {
         [needs.LARGE_VALUE_SEEN],
         scenario="writes a value of 2 MiB, and kills the leader",
     ),
-}
-_ITEMS_OF_0_9: Final = {
     ItemName.STALE_LOG: Item(
         plain.stale_log_campaigns,
         "a former leader returns with a stale log, just as its successor dies",
         [needs.LEFT_WITH_TAIL, needs.RESUMED, needs.KEPT],
         awaits_writes=True,
-        addition=Addition.STALE_LOG,
         scenario="cuts off a leader with uncommitted writes, and kills its successor just before it returns",
     ),
     ItemName.EVEN_SPLIT: Item(
@@ -214,18 +205,6 @@ _ITEMS_OF_0_9: Final = {
         "four nodes are split in halves, and no acknowledged write is lost",
         [needs.WRITTEN_MEANWHILE, needs.RESUMED, needs.REPLICATED],
         nodes=plain.SPLIT_NODES,
-        addition=Addition.EVEN_SPLIT,
         scenario="splits four nodes into halves, and writes to both",
     ),
 }
-CHECKLIST: Final = _FIRST_ITEMS | _ITEMS_OF_0_8 | _ITEMS_OF_0_9
-
-
-def items_of(setting: Setting) -> Mapping[ItemName, Item]:
-    items = CHECKLIST if setting.edition.includes(Edition.V0_8) else _FIRST_ITEMS
-    return {name: item for name, item in items.items() if item.addition in (None, *setting.additions)}
-
-
-def withheld_items(setting: Setting) -> list[ItemName]:
-    """Return the items that only a later edition has."""
-    return [name for name in CHECKLIST if name not in items_of(setting)]

@@ -12,11 +12,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from seatrial.assumptions import Check, Edition, given_by
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.environments.registry import real_environment_for
 from seatrial.harness.faults.episodes import FAILOVERS, Episode, Scope, plan_of
 from seatrial.harness.faults.generators.rebuilds import catch_ups, restarts, restarts_after_maintenance
@@ -32,12 +30,6 @@ from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.sizing import SHORTEST_S, setting_of
 from seatrial.harness.trial.settings.table import option_text
 
-COHORTS: Final = Check(
-    "hundreds of objects with long sequences of changes",
-    given_by("the system accepts or rejects any number of objects and changes"),
-    edition=Edition.V0_7,
-    switch="name the other workloads with --workload",
-)
 SEEDS: Final = 200_000  # the distance of their seeds from those of the search's other trials
 OBJECTS_ON_ONE_NODE: Final = 80  # for each episode
 OBJECTS_ON_CLUSTER: Final = 30
@@ -51,8 +43,7 @@ COSTLY_START_FACTOR: Final = 2  # so many times as many objects share the restar
 
 
 def may_have_cohorts(space: Space) -> bool:
-    has_operations = OPERATIONS in space.base.workloads and space.base.operations_edition != Edition.BASE.value
-    return has_operations and COHORTS.applies_in(edition_of(space.driver))
+    return OPERATIONS in space.base.workloads
 
 
 def cohort_trial(

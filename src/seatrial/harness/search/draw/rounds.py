@@ -10,7 +10,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from seatrial.harness.cluster.additions import Addition, additions_of
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.faults.upgrade_plans import UPGRADE
@@ -23,8 +22,8 @@ SEEDS: Final = 400_000  # the distance of their seeds from those of the search's
 
 
 def may_have_rounds(space: Space) -> bool:
-    """Return whether the system's edition or name has rounds, and its usual cluster is large enough for them."""
-    return Addition.ROUNDS in additions_of(space.driver) and space.base.nodes >= Rounds.nodes_min
+    """Return whether the system's usual cluster is large enough for rounds."""
+    return space.base.nodes >= Rounds.nodes_min
 
 
 def obstacle_to_rounds(space: Space, facts: Facts, avoided: Collection[str] = ()) -> str:

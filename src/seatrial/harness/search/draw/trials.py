@@ -14,10 +14,8 @@ from typing import Any, Final, Generic, Self, TypeVar
 
 from msgspec.structs import replace
 
-from seatrial.assumptions import Edition
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
-from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.registry import EXACT, SIMULATED, real_environment_for
 from seatrial.harness.faults.base import log_uniform
@@ -109,8 +107,7 @@ class Space:
             base = replace(base, faults=(*base.faults, "wipe"))
         if "faults" not in fixed and Latency.name in base.faults:
             base = replace(base, faults=(*base.faults, Reorder.name))
-        has_edition = edition_of(driver).includes(Edition.V0_8)
-        if "faults" not in fixed and FailCall.name in base.faults and has_edition:
+        if "faults" not in fixed and FailCall.name in base.faults:
             base = replace(base, faults=(*base.faults, ShortWrite.name))
         if "faults" not in fixed and base.runs_in.has_engine:
             base = replace(base, faults=(*base.faults, Preempt.name))

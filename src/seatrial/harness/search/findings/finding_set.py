@@ -197,7 +197,7 @@ class FindingSet:
     def include(self, other: FindingSet, is_kept: Callable[[Attempt], bool]) -> None:
         """Add the findings of another search with the same entries.
 
-        Release 0.7.0 told fewer failures apart, and deleted their runs. Such a failure stays with its signature.
+        A failure whose run that search has deleted stays with the kept finding that has its signature.
         """
         for finding in sorted(other, key=lambda one: not is_kept(one.example)):
             finding.set_aside = []

@@ -10,15 +10,13 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, Self
 
-from seatrial.checkers.problems import ADD_MEMBER_FAILED, NO_RECOVERY, Signature
+from seatrial.checkers.problems import Signature
 from seatrial.harness.faults.process import Kill, KillAll
 from seatrial.harness.search.findings.effects import effects_of, like, milder_faults, stand_ins
 from seatrial.harness.search.findings.examination import Failure
 from seatrial.harness.trial.shrinking.sequences import Case, cases_of, is_explained
 
 KILLS: Final = frozenset({Kill.name, KillAll.name})
-# Earlier releases named some hangs after an idle thread, and a failed `add_member` after the data of its node.
-KNOWN_BY_FORMER_SIGNATURE: Final = (NO_RECOVERY, ADD_MEMBER_FAILED)
 
 
 class Fit(IntEnum):
@@ -36,7 +34,6 @@ class Cause:
 
     Attributes:
         also: The further signatures of a stored entry.
-        former: The signature that release 0.6 gave the failure, if that differs.
         faults: The kinds of fault.
         is_minimal: Whether the failure was seen to need each fault.
         has_deposed_leader: Whether a leader lost its office while it kept running.
@@ -48,7 +45,6 @@ class Cause:
 
     signature: Signature
     also: tuple[Signature, ...] = ()
-    former: Signature | None = None
     faults: tuple[str, ...] = ()
     nodes: int = 3
     is_minimal: bool = False
@@ -63,7 +59,6 @@ class Cause:
         """Describe one problem of a run with so many nodes."""
         return cls(
             signature=failure.problem.signature,
-            former=failure.problem.former,
             faults=failure.kinds,
             nodes=nodes,
             has_deposed_leader=failure.has_deposed_leader,
@@ -80,12 +75,9 @@ class Cause:
     def has_stopped_majority(self) -> bool:
         return bool(self.majority_stops) or KillAll.name in self.faults
 
-    def signature_for(self, signature: Signature, former: Signature | None) -> Signature | None:
-        """Return the signature under which this cause knows a problem, or None. Older entries override this."""
-        known = (self.signature, *self.also)
-        if signature.anomaly in KNOWN_BY_FORMER_SIGNATURE and former in known:
-            return former
-        return signature if signature in known else None
+    def signature_for(self, signature: Signature) -> Signature | None:
+        """Return the signature under which this cause knows a problem, or None. `OldCause` overrides this."""
+        return signature if signature in (self.signature, *self.also) else None
 
 
 def explains(known: Cause, seen: Cause) -> Fit:
@@ -96,7 +88,7 @@ def explains(known: Cause, seen: Cause) -> Fit:
     """
     if known.sequences and seen.objects:
         return Fit.YES if all(is_explained(case, known.sequences) for case in seen.objects) else Fit.NO
-    signature = known.signature_for(seen.signature, seen.former)
+    signature = known.signature_for(seen.signature)
     if signature is None:
         return Fit.NO
     return fit_of_faults(known, seen) if signature.is_weak else Fit.YES

@@ -25,7 +25,6 @@ class Lack(StrEnum):
     ANY_WRITE = "any write"  # The cluster has not accepted a single one.
     SOUND_TRIAL = "sound trial"  # A problem, a doubt or a warning may have kept the trial from its evidence.
     TIME = "time"  # No trial of the item ended before the search did.
-    POWER = "power"  # Only the journals of release 0.7.0 have this.
     OWN_FAULT = "own fault"  # Its problems followed the outage of a further node, which may have been the leader.
 
 

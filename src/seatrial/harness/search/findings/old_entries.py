@@ -1,4 +1,4 @@
-"""The causes of the entries that releases 0.5.0 and 0.6.0 wrote. Those releases stored less of a signature."""
+"""The causes of the entries that release 0.5.0 wrote. That release stored less of a signature."""
 
 from __future__ import annotations
 
@@ -27,28 +27,21 @@ def anomaly_in(title: str, faults: Sequence[str]) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OldCause(Cause):
-    """The cause of an entry that did not follow an error to its root cause.
+    """The cause of an entry that has no place, and only the first words of the error.
 
     Attributes:
-        is_abridged: Whether it has no place, and only the first words of the error, as in release 0.5.0.
         has_anomaly: False if only its harm is known. Its signature then has the usual anomaly of that harm.
     """
 
-    is_abridged: bool = False
     has_anomaly: bool = True
 
-    def signature_for(self, signature: Signature, former: Signature | None) -> Signature | None:
-        for candidate in filter(None, (signature, former)):
-            if candidate in self.also:
-                return candidate
-            if self._is_own(candidate):
-                return self.signature
-        return None
+    def signature_for(self, signature: Signature) -> Signature | None:
+        if signature in self.also:
+            return signature
+        return self.signature if self._is_own(signature) else None
 
     def _is_own(self, signature: Signature) -> bool:
         stored = self.signature
-        if not self.is_abridged:
-            return signature == stored
         if stored.harm is not signature.harm or (self.has_anomaly and stored.anomaly != signature.anomaly):
             return False
         if stored.error:

@@ -15,7 +15,6 @@ from typing import Any, Final
 import msgspec
 from msgspec import structs
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity, only_one_of
 from seatrial.checkers.problems import Harm, Problem, Signature
 from seatrial.harness.cluster.logs import pattern_of
@@ -25,6 +24,8 @@ from seatrial.harness.search.findings.identity import Cause
 from seatrial.harness.search.findings.old_entries import USUAL_ANOMALY, OldCause, anomaly_in
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.stored_trials import FORMAT as TRIAL_FORMAT
+from seatrial.harness.trial.settings.stored_trials import FORMAT_WITH_PLANNER, upgraded
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.sequences import Case
 from seatrial.inputs.files import toml_of
@@ -35,7 +36,7 @@ from seatrial.text.toml_layout import toml_text
 
 FORMAT: Final = 1
 LOG_LINES_MAX: Final = 4
-ALWAYS_STORED: Final = ("nodes", "workloads", "seed", "operations_edition")
+ALWAYS_STORED: Final = ("nodes", "workloads", "seed")
 HEADER: Final = "# For `seatrial search --findings`. To accept a finding, write the reason after `accepted`.\n\n"
 # A value of `accepted` that denies the acceptance. "no fix is planned" is a reason.
 _DENIAL: Final = re.compile(
@@ -55,7 +56,7 @@ class StoredCause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     """The signature of a finding, and the circumstances of its smallest run.
 
     Attributes:
-        anomaly: Release 0.5.0 stored neither this nor `place`, and only the first words of `error`.
+        anomaly: If it is empty, `error` has only its first words; see `OldCause`.
         faults: The kinds of fault.
         held: The patterns of the calls at which threads were held.
         log: The templates of the first log lines that passing runs lack.
@@ -63,7 +64,7 @@ class StoredCause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         in_storm: Whether a storm showed it.
         has_deposed_leader: Whether a leader lost its office while it kept running.
         has_stopped_majority: Whether one fault stopped most of the nodes.
-        is_root_cause: Whether `error` and `place` follow an error to its root cause, which release 0.6 did not.
+        is_root_cause: Whether `error` and `place` follow an error to its root cause.
         has_lost: Whether the object of its sequence has lost data. Without it, an entry covers losses and other damage.
     """
 
@@ -109,7 +110,7 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     Attributes:
         also: The other problems that its script produces. Accepting the entry accepts each of them.
-        measured_in: The environment in which `reproduction` holds. Releases before 0.7.0 did not store it.
+        measured_in: The environment in which `reproduction` holds, if it was stored.
         trial: The settings of its smallest trial that the options of a search do not give.
     """
 
@@ -134,12 +135,11 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     @cached_property
     def known(self) -> Cause:
-        """Its cause, as `explains` compares it with a failure, whichever release has written it."""
+        """Its cause, as `explains` compares it with a failure."""
         stored = self.cause
         anomaly = stored.anomaly or anomaly_in(self.title, stored.faults)
         signature = Signature(anomaly or USUAL_ANOMALY[stored.harm], stored.error, stored.place)
-        of_old_release = partial(OldCause, is_abridged=not stored.anomaly, has_anomaly=bool(anomaly))
-        return (Cause if stored.anomaly and stored.is_root_cause else of_old_release)(
+        return (Cause if stored.anomaly else partial(OldCause, has_anomaly=bool(anomaly)))(
             signature=signature,
             also=self.also,
             faults=stored.faults,
@@ -164,11 +164,10 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     def signature(self) -> Signature:
         return self.known.signature
 
-    @property
-    def operations_edition(self) -> str | None:
-        """The edition of the declared operations that its trial sends, if its system is a named one."""
-        has_operations = "operations" in self.trial.get("workloads", ())
-        return self.trial.get("operations_edition", Edition.BASE.value) if has_operations else None
+    def differences_in(self, system: str) -> Sequence[str]:
+        """Return the ways in which a run of its trial on this system differs from the runs that it records."""
+        stored_format = TRIAL_FORMAT if self.cause.is_root_cause else FORMAT_WITH_PLANNER
+        return upgraded({"format": stored_format, "system": system, **self.trial}).differences
 
     @property
     def identity(self) -> Hashable:
@@ -177,15 +176,17 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     def describes(self, problem: Problem) -> bool:
         """Return whether a problem has one of its signatures, whatever the faults."""
-        return self.known.signature_for(problem.signature, problem.former) is not None
+        return self.known.signature_for(problem.signature) is not None
+
+    def new_among(self, signatures: Collection[Signature]) -> list[Signature]:
+        """Return the signatures that are not its own, and that its script did not give while it was measured."""
+        measured = {one for runs in self.reproduction.known_outcomes for one in (*runs.recurrences, *runs.others)}
+        return sorted(one for one in signatures if one not in measured and self.known.signature_for(one) is None)
 
     def trial_for(self, base: Trial) -> Trial:
         """Return the finding's trial for a search with these settings. Raises ValueError."""
-        parsed = Trial.of_table(self.trial, Path())
-        if base.operations_edition and self.operations_edition == Edition.BASE.value:
-            base = structs.replace(base, operations_edition="0.6")
-        trial = structs.replace(base, **{name: getattr(parsed, name) for name in self.trial})
-        # A release before 0.10.0 held threads at all times, so its rate says nothing about runs with fewer holds.
+        trial = structs.replace(base, **Trial.fields_of(self.trial, Path()))
+        # Runs without outcomes had threads held at all times, so their rate says nothing about runs with fewer holds.
         if self.reproduction.has_unknown_runs and trial.runs_in.has_engine and trial.holds is None:
             return structs.replace(trial, holds=True)
         return trial

@@ -7,19 +7,18 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.assumptions import Edition
+from seatrial.assumptions import how_to_set
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.assumed import NOT_TESTED
 from seatrial.checkers.counts import CountKind, total
-from seatrial.harness.drivers.registry import is_named
 from seatrial.harness.search.checklist.items import ShownItem
 from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.record.result import SearchResult
-from seatrial.harness.trial.settings.facts import Source, Topic
+from seatrial.harness.trial.settings.facts import Source
 from seatrial.text.wording import plural
 
 STALLED: Final = "writes stopped while one node was away ({items}); if the system needs only a majority, that is a bug"
-SET_MAJORITY_SERVES: Final = ": set majority_serves = true to fail on it"
+SET_MAJORITY_SERVES: Final = f": to fail on it, {how_to_set('majority_serves', 'true')}"
 HANGING_ROUNDS: Final = "a trial of rounds seemed to hang when the time ended, which may be a bug; run it to its end"
 
 
@@ -47,7 +46,7 @@ def known_facts(result: SearchResult) -> list[str]:
 
 def warnings_of(result: SearchResult) -> list[str]:
     stalled = ", ".join(item.name for item in result.checklist if item.has_stalled)
-    advice = "" if result.majority_serves or is_named(result.system) else SET_MAJORITY_SERVES
+    advice = "" if result.majority_serves else SET_MAJORITY_SERVES
     stalls = [STALLED.format(items=stalled) + advice] if stalled else []
     return [*result.edition_warnings, *stalls, *(f"{HANGING_ROUNDS}: {command}" for command in result.hanging_rounds)]
 
@@ -93,8 +92,6 @@ def best_setting(result: SearchResult) -> str:
     has_file = result.system.endswith(".toml")
     if advice := limit_for_checklist(result):
         return advice
-    if any(fact.topic is Topic.EDITION and fact.value not in (None, Edition.newest()) for fact in result.facts):
-        return f"add {Edition.newest().line} to the system's file or driver, which enables the newest checks"
     if result.checklist and not has_run(result.checklist):
         return result.checklist[0].detail
     if has_file and max(result.nodes, default=1) > 1 and not total(result.established, CountKind.STATUS_FIELDS):

@@ -107,8 +107,8 @@ def _findings(shown: Sequence[Heading], omitted: Sequence[Heading]) -> Iterator[
             yield from _explanation(first)
         elif len(heading) == 1:
             yield from _brief_explanation(first)
-        if first.known_bug:
-            yield _line(first.known_bug, keep=1 if place else 2, rank=rank)
+        for sentence in filter(None, (first.known_bug, first.from_entry)):
+            yield _line(sentence, keep=1 if place else 2, rank=rank)
     if omitted:
         yield _line(f"and {plural(sum(map(len, omitted)), 'more finding')}; {IN_REPORT}")
 
@@ -279,7 +279,6 @@ def _tally_of_checklist(result: SearchResult) -> str:
         (states[ItemState.FAILED] - len(failed), "accepted"),
         (states[ItemState.NOT_TESTED], "not tested"),
         (states[ItemState.PENDING], "pending"),
-        (len(result.withheld_items), "need a newer edition"),
     ]
     return ", ".join(f"{count} {words}" for count, words in counts if count)
 

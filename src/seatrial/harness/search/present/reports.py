@@ -53,7 +53,6 @@ class Reports:
             requested_faults=list(base.faults),
             why_not_exact=moved.reason if moved else self.began.why_not_exact,
             majority_serves=self.began.majority_serves,
-            withheld_items=list(self.began.withheld_items),
             kept_rounds=self.kept_rounds,
         )
 

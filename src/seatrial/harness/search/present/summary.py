@@ -105,7 +105,7 @@ def _finding(finding: ShownFinding) -> Iterator[str]:
     yield ""
     known = "" if finding.is_new else ", as in an earlier search"
     yield format_row(f"finding {finding.number or ''}", finding.title + known)
-    yield from (format_row("", text) for text in (finding.scenario, finding.known_bug) if text)
+    yield from (format_row("", text) for text in (finding.scenario, finding.known_bug, finding.from_entry) if text)
     yield from (
         " " * LABEL_WIDTH + printable(line) for line in story_lines(finding.story, terminal_columns() - LABEL_WIDTH)
     )

@@ -83,9 +83,7 @@ MADE_UP_BY: Final = {
     OmissionKind.RESTART: CountKind.ANSWERS_RECALLED,
     OmissionKind.READ: CountKind.READS_COMPARED,
     OmissionKind.NODE: CountKind.PARTICIPANTS,
-    OmissionKind.SPARE: CountKind.PARTICIPANTS,
     OmissionKind.WITNESS: CountKind.MEMBERS,
-    OmissionKind.MEMBER: CountKind.MEMBERS,
     OmissionKind.REPLICA: CountKind.MEMBERS,
 }
 FAILED_FAST: Final = "--fail-fast stops at the first finding"
@@ -227,13 +225,14 @@ class Campaign:
         return attempt
 
     def add_verification(self, entry: StoredFinding, verification: Verification) -> None:
-        """Record the retry of an entry. One of release 0.6.0 or earlier gets its baseline if its script has failed."""
+        """Record the retry of an entry. One without a baseline gets it if its script has failed."""
         failure = None if verification.is_failure_a_variation else verification.failure
         if failure and not entry.reproduction.has_baseline:
             entry = structs.replace(entry, reproduction=entry.reproduction.including(failure.summary))
         verified = Verified(entry.title, verification.answer, verification.describe())
         obstacle = verification.reason if verification.unfinished > verification.passes + verification.weak else ""
-        self.record(EntryTried(entry=entry, verified=verified, obstacle=obstacle))
+        new_signatures = entry.new_among(verification.of_script)
+        self.record(EntryTried(entry=entry, verified=verified, obstacle=obstacle, new_signatures=new_signatures))
 
     def amend(self, finding: Finding, **facts: Any) -> None:
         """Record what has been learned about a finding's kept run. `facts` are fields of `Studied`."""
@@ -491,7 +490,11 @@ class Campaign:
     def _retry_of(self, entry: StoredFinding) -> EntryTried | None:
         """Return the most telling retry of an entry. Merged searches have one each."""
         retries = [one for one in self.retried if one.entry.identity == entry.identity]
-        return min(retries, key=lambda one: (bool(one.obstacle), one.verified.answer is not Answer.FIXED), default=None)
+
+        def order(retry: EntryTried) -> tuple[bool, bool, bool]:
+            return not retry.new_signatures, bool(retry.obstacle), retry.verified.answer is not Answer.FIXED
+
+        return min(retries, key=order, default=None)
 
     def _unseen(self) -> list[StoredFinding]:
         return [entry for entry in self.findings.stored if not self.findings.has_seen(entry)]
@@ -548,7 +551,8 @@ class Campaign:
         if self.doubts:
             yield f"{sum(len(group.seeds) for group in self.doubts)} of {self.trials} trials had no verdict"
         if missed := self.checklist.missed:
-            remedy = f"use --time-limit {self._sufficient_limit_s // 60}m"
+            minutes = self._sufficient_limit_s // 60
+            remedy = f"use --time-limit {minutes}m" if minutes else "use a longer --time-limit"
             yield f"{plural(len(missed), 'item')} of the checklist had no time: {remedy}"
 
     def _refused_steps(self) -> list[Omission]:
@@ -619,7 +623,9 @@ class Campaign:
 
     @property
     def _descriptions(self) -> FindingDescriptions:
-        return FindingDescriptions(self.findings, self.routine, self._failures_of_items)
+        unseen = [retry for retry in map(self._retry_of, self._unseen()) if retry]
+        entry_titles = {signature: retry.entry.title for retry in unseen for signature in retry.new_signatures}
+        return FindingDescriptions(self.findings, self.routine, self._failures_of_items, entry_titles)
 
     def shown_checklist(self) -> list[ShownItem]:
         return self.checklist.shown(self._descriptions.replays_by_item())

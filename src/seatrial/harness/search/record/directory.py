@@ -22,7 +22,7 @@ DEPTH_MAX: Final = 2  # A run is `seed-N` or `retry-N/seed-N`.
 
 
 class ListedFinding(msgspec.Struct, frozen=True):
-    """A finding as search.json lists it. Release 0.4 gave it no title."""
+    """A finding as search.json lists it. It may lack a title."""
 
     anomaly: str
     run_directory: str

@@ -28,13 +28,15 @@ from seatrial.harness.search.record.result import Verified
 from seatrial.harness.search.work.purposes import Cohort, Control, Drawn, Item, Purpose, Study
 from seatrial.harness.trial.settings.facts import Fact
 from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.stored_trials import upgraded
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.text.surrogates import decode_json, encode_json
 
 JOURNAL: Final = "journal.jsonl"
 OTHERS: Final = "journals"
-FORMAT: Final = 1
+FORMAT: Final = 2
 FIRST_COHORT_OF_0_7: Final = 200_000  # the distance of its seed from that of the first drawn trial
+STRICTER_OMISSIONS: Final = {"spare": "node", "member": "replica"}  # Format 1 excused some nodes that took no part.
 
 
 class Began(msgspec.Struct, frozen=True, kw_only=True, tag="began"):
@@ -52,7 +54,6 @@ class Began(msgspec.Struct, frozen=True, kw_only=True, tag="began"):
     stored: Sequence[StoredFinding] = ()
     given: int = 0  # The first so many of them are those of `--findings`.
     checklist: Sequence[PlannedItem] = ()
-    withheld_items: Sequence[str] = ()  # those that only a later edition has
     majority_serves: bool | None = None
     facts: Sequence[Fact] = ()  # those that were known without a run
 
@@ -61,7 +62,7 @@ class Ran(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="ra
     """A run has ended.
 
     Attributes:
-        purpose: Release 0.7.0 stored none, so its records get one when they are read.
+        purpose: Why the search started it.
         replaced_by: The control whose run takes its place, if any.
         facts: What it has shown about the system, apart from what follows from its summary.
         is_attempt: Whether it only varied a failure, or was replaced. Its problems count, but it is no trial.
@@ -105,6 +106,7 @@ class EntryTried(msgspec.Struct, frozen=True, kw_only=True, tag="retried"):
     entry: StoredFinding
     verified: Verified
     obstacle: str = ""
+    new_signatures: Sequence[Signature] = ()  # those under which the script has failed, and which the entry lacks
 
 
 class Moved(msgspec.Struct, frozen=True, kw_only=True, tag="moved"):
@@ -230,35 +232,55 @@ class Journal:
         if line is None:
             return None
         try:
-            if (version := decode_json(line, _Version).format) > FORMAT:
-                raise BadTrial(f"{path} has format {version}; upgrade Seatrial to read it")
-            return cls(path, decode_json(line, Began))
-        except msgspec.DecodeError as error:
+            if (version := decode_json(line, _Version).format) <= FORMAT:
+                return cls(path, decode_json(line if version == FORMAT else _upgraded(line, None), Began))
+        except ValueError as error:
             raise BadTrial(f"{path}, line 1: {error}") from error
+        raise BadTrial(f"{path} has format {version}; upgrade Seatrial to read it")
 
     def records(self) -> Iterator[Record]:
         for number, line in enumerate(_complete_lines(self.path), start=1):
             if number == 1 or line.isspace():
                 continue
             try:
-                record = decode_json(line, cast("type[Record]", Record))
-            except msgspec.DecodeError as error:
+                current = line if self.began.format == FORMAT else _upgraded(line, self.began)
+                record = decode_json(current, cast("type[Record]", Record))
+            except ValueError as error:
                 raise BadTrial(f"{self.path}, line {number}: {error}") from error
-            yield _with_purpose(record, self.began) if isinstance(record, Ran) and record.purpose is None else record
+            yield record
 
 
-def _with_purpose(ran: Ran, began: Began) -> Ran:
-    """Complete a record of release 0.7.0, which told the purposes of its runs by their seeds."""
+def _upgraded(line: bytes, began: Began | None) -> bytes:
+    """Convert a line of a journal of format 1. `began` is None for the first line. Raises ValueError."""
+    record = decode_json(line, dict)
+    try:
+        for key in record.keys() & {"base", "trial"}:
+            record[key] = upgraded(record[key]).fields
+        if "facts" in record:
+            record["facts"] = [fact for fact in record["facts"] if fact["topic"] != "edition"]
+        if began and record.get("type") == "ran":
+            evidence = record["examination"].get("item") or {}
+            if evidence.get("lack") == "power":  # Release 0.7.0 had this reason, on which nothing depends.
+                del evidence["lack"]
+            for omission in record["summary"].get("not_tested", ()):
+                if isinstance(omission, dict) and omission.get("kind") in STRICTER_OMISSIONS:
+                    omission["kind"] = STRICTER_OMISSIONS[omission["kind"]]
+            if record.get("purpose") is None:
+                record["purpose"] = _purpose_by_seed(decode_json(encode_json(record), Ran), began)
+    except (AttributeError, KeyError, TypeError) as error:
+        raise ValueError(f"the record is malformed: {error}") from error
+    return encode_json(record)
+
+
+def _purpose_by_seed(ran: Ran, began: Began) -> Purpose:
+    """Return the purpose of a run of release 0.7.0, which told its runs apart by their seeds."""
     item = next((item for item in began.checklist if item.seed == ran.trial.seed and not item.obstacle), None)
     number = ran.trial.seed - began.base.seed
-    purpose: Purpose
     if item and (ran.examination.item or not ran.is_attempt):
-        purpose = Item(item.name)
-    elif ran.is_attempt:
-        purpose = Study()
-    else:
-        purpose = Cohort(number - FIRST_COHORT_OF_0_7) if ran.trial.objects else Drawn(number)
-    return structs.replace(ran, purpose=purpose)
+        return Item(item.name)
+    if ran.is_attempt:
+        return Study()
+    return Cohort(number - FIRST_COHORT_OF_0_7) if ran.trial.objects else Drawn(number)
 
 
 def _complete_lines(path: Path) -> Iterator[bytes]:

@@ -1,6 +1,6 @@
 """The file from which `--resume` continues with the next seeds: learned.json.
 
-Invariant: the fields that release 0.5 stored are kept, although a search no longer uses them.
+Invariant: every field that was read is written again, even if a search does not use it.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ class Memory(msgspec.Struct, kw_only=True):
     format: int = FORMAT
     system: str
     drawn: Count = 0
-    seed: Count | msgspec.UnsetType = msgspec.UNSET  # the first one; releases before 0.7.0 did not store it
+    seed: Count | msgspec.UnsetType = msgspec.UNSET  # the first one, if it was stored
     cohorts: Count | msgspec.UnsetType = msgspec.UNSET  # those that have started, which `drawn` does not count
     trials_of_rounds: Count | msgspec.UnsetType = msgspec.UNSET  # likewise
-    # Release 0.5 varied the episodes that had reached something rare.
+    # A search only passes these fields on.
     varied: Count = 0
     builds: dict[str, str] = {}
     hits: dict[str, int] = {}

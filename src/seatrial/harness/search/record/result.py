@@ -54,6 +54,7 @@ class ShownFinding(ShownGroup, frozen=True, kw_only=True):
     item: str = ""  # the item of the checklist that has shown it, if any
     scenario: str = ""  # a sentence on what that item does
     known_bug: str = ""  # a sentence on the entry of `seatrial zoo` that it resembles
+    from_entry: str = ""  # a sentence on the stored finding whose script has shown it
     debug: str
     shrink: str
     reproduction: Reproduction | None
@@ -114,7 +115,6 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     unusable_nodes: dict[str, str]
     faults: dict[str, int]
     checklist: list[ShownItem] = []
-    withheld_items: list[str] = []  # the names of those that only a later edition has
     sufficient_time_limit_s: int = 0  # for the whole checklist, if some of its items had no time
     untried_faults: list[str] = []  # those of `faults` that no trial injected
     hanging_rounds: list[str] = []  # the command that runs each trial of rounds which seemed to hang
@@ -127,10 +127,11 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     why_not_exact: str = ""
     report: str = ""
     findings_file: str = ""
-    majority_serves: bool | None = None  # the system's setting, or its edition's default
+    majority_serves: bool | None = None  # the system's setting
     remedy: str = ""  # for a `reason` that does not end with one
     wall_s: float = 0.0  # 0 for a merge
-    # These two keys are released, but a search no longer varies its earlier episodes.
+    # Scripts may read these keys, although a search no longer fills them.
+    withheld_items: list[str] = []
     varied_trials: int = 0
     kept_rounds: int = 0
 

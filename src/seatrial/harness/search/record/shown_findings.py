@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from msgspec import structs
 
@@ -18,6 +19,8 @@ from seatrial.harness.search.findings.story import lines_of_story, story_of
 from seatrial.harness.search.record.result import ShownFinding
 from seatrial.harness.trial.runners.exact.run import awaits_tracing
 from seatrial.harness.trial.settings.model import Trial
+
+FROM_ENTRY: Final = "the script of the stored finding '{title}' fails in this way; if it is that bug, remove the entry"
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,11 +39,17 @@ class ItemFailure:
 
 @dataclass(frozen=True, slots=True)
 class FindingDescriptions:
-    """The findings of a search at one moment. `routine` holds the templates of the log lines of passing runs."""
+    """The findings of a search at one moment.
+
+    Attributes:
+        routine: The templates of the log lines of passing runs.
+        entry_titles: The stored findings whose scripts have failed only in another way, by those other signatures.
+    """
 
     findings: FindingSet
     routine: Collection[str]
     failures_of_items: Sequence[ItemFailure]
+    entry_titles: Mapping[Signature, str]
 
     def reported(self) -> list[ShownFinding]:
         return [self._described(first, related) for first, *related in self.findings.grouped()]
@@ -64,7 +73,7 @@ class FindingDescriptions:
         can_shrink = example.summary.is_invalid and may_need_less
         run = RunDirectory(example.directory)
         complaint = failure.story.complaint if failure.story else None
-        origin = self._origin_of(finding)
+        origin, entry_title = self._origin_of(finding), self.entry_titles.get(signature)
         return ShownFinding(
             anomaly=signature.anomaly,
             message=failure.problem.message,
@@ -92,6 +101,7 @@ class FindingDescriptions:
             complaint=complaint.describe() if complaint else "",
             item=origin.name if origin else "",
             scenario=origin.describe_scenario() if origin else "",
+            from_entry=FROM_ENTRY.format(title=entry_title) if entry_title else "",
             debug=shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
             shrink=shlex.join(["seatrial", "run", str(run.trial), "--shrink"]) if can_shrink else "",
             reproduction=finding.reproduction and finding.reproduction.rate,

@@ -15,14 +15,13 @@ from seatrial.harness.search.work.tasks import Phase, Task
 from seatrial.harness.search.work.time_limit import TimeLimit, reporting_s
 from seatrial.text.wording import plural
 
-CHECKLIST_S_MIN: Final = 300.0  # or the budget, if that is more
-BASE_CHECKLIST_S_MIN: Final = 60.0  # for a system without an edition
+CHECKLIST_S_MIN: Final = 300.0  # for the items' further trials; or the budget, if that is more
 COHORTS_S: Final = 300.0  # for those of the opening
 FOLLOWING_UP_S_MIN: Final = 60.0  # or the budget, if that is more
 RETRY_S: Final = 60.0  # for each stored finding
 LONG_BUDGET_S: Final = 60.0  # From this budget on, a search sends thousands of writes, and has larger cohorts.
 # The shares of `--time-limit`.
-CHECKLIST_SHARE: Final = 0.25  # before the first cohort and the first random trial, unless it must run whole
+CHECKLIST_SHARE: Final = 0.25  # for the opening, apart from the items' first trials
 HALF: Final = 0.5  # for the stored findings at most, and for following up at least
 
 
@@ -30,7 +29,6 @@ class Accounts:
     """The accounts of one search. Time is shared out among the runs that are in progress, so the sum is wall time.
 
     Attributes:
-        phase_of_items: The account of the items' first trials. A checklist that must run whole has none.
         is_long: Whether the search can afford long trials.
         retry_s_max: The time that `--time-limit` leaves for each stored finding.
     """
@@ -40,8 +38,6 @@ class Accounts:
         limit: TimeLimit,
         budget_s: float | None,
         *,
-        has_edition: bool = False,
-        needs_checklist: bool = False,
         has_checklist: bool = False,
         has_cohorts: bool = False,
         stored: int = 0,
@@ -51,9 +47,8 @@ class Accounts:
         self._runs_s = max(0, limit.left_for_runs_s) if limit.is_set else math.inf
         self._spent_s: defaultdict[Phase, float] = defaultdict(float)
         self._charged_s = limit.spent_s
-        self.phase_of_items = Phase.DECIDING if has_checklist and needs_checklist else Phase.OPENING
-        checklist_s_min = CHECKLIST_S_MIN if has_edition or limit.is_set else BASE_CHECKLIST_S_MIN
-        opening_s = has_checklist * max(checklist_s_min, budget_s or 0) + has_cohorts * COHORTS_S
+        self._has_checklist = has_checklist
+        opening_s = has_checklist * max(CHECKLIST_S_MIN, budget_s or 0) + has_cohorts * COHORTS_S
         self._opening_s = min(opening_s, CHECKLIST_SHARE * self._runs_s)
         self.is_long = min(budget_s or 0, CHECKLIST_SHARE * self._runs_s) >= LONG_BUDGET_S
         self.retry_s_max = HALF * self._runs_s / max(1, stored)
@@ -93,15 +88,6 @@ class Accounts:
     @property
     def _total_s(self) -> float:
         return sum(self.allowed_s(phase) for phase in Phase if phase is not Phase.DECIDING)
-
-    @property
-    def has_limit(self) -> bool:
-        return self._limit.is_set
-
-    @property
-    def is_checklists_turn(self) -> bool:
-        """Whether the remaining items still precede the first cohort and the first random trial."""
-        return self.phase_of_items is Phase.DECIDING or self.has_time(Phase.OPENING)
 
     def start(self) -> None:
         """Begin to count. Building the system belongs to no phase."""
@@ -153,8 +139,7 @@ class Accounts:
         seconds = self.ends_within_s()
         if seconds == math.inf:
             return f"for {plural(runs or 0, 'trial')}"
-        is_unbounded = self.phase_of_items is Phase.DECIDING
-        return f"for at most {duration(seconds)}{' after the checklist' if is_unbounded else ''}"
+        return f"for at most {duration(seconds)}{' after the checklist' if self._has_checklist else ''}"
 
     def describe(self) -> str:
         """Return the accounts, or "" if `--time-limit` says enough."""

@@ -64,7 +64,7 @@ def store_digests(run: RunDirectory, program: str | None) -> None:
 
 
 def stored_digests(run: RunDirectory) -> dict[str, str]:
-    """Return the digests by the files' paths on this host. A run of 0.8.0 or earlier has none. Raises ValueError."""
+    """Return the digests by the files' paths on this host. A stored run may have none. Raises ValueError."""
     if not run.programs.is_file():
         return {}
     try:

@@ -19,14 +19,12 @@ from seatrial.checkers.problems import EXIT_WHILE_JOINING, Problem, Signature
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.stops import Stop, StopKind
 from seatrial.env import RealClock
-from seatrial.harness.cluster.additions import majority_serves
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.fatal_errors import has_panicked
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.survival import objection_on_only_node
-from seatrial.harness.drivers.registry import is_named
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.diagnosis import with_diagnosis
 from seatrial.harness.environments.local.machine_faults import needed_at_start
@@ -72,7 +70,6 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared, options_of
 from seatrial.harness.trial.settings.sizing import (
     convergence_timeout,
-    omitted_minorities,
     omitted_obligations,
     with_generated,
 )
@@ -267,9 +264,7 @@ def conclude(
     observed = Observations(
         omissions=[
             *omitted_deletions(prepared.workloads, trial, driver, evidence.history),
-            *omitted_minorities(trial, driver),
         ],
-        is_named=is_named(trial.system),
         nodes=tuple(cluster.nodes),
         events=collected.recorder.events,
         faults_ns=collected.faults_ns,
@@ -281,7 +276,6 @@ def conclude(
             disclaimed=_disclaimed(prepared, collected.faults),
         ),
         stops=collected.stops,
-        unfinished=[stop.text for stop in collected.stops],
         rounds=collected.rounds,
         wait=_wait_of(convergence_timeout(trial, driver), evidence),
         environment=environment or EnvironmentRecord(),
@@ -358,11 +352,11 @@ def _majority_record(prepared: Prepared, evidence: Evidence, holds_s: float) -> 
     driver = prepared.driver
     without_holds_s = limit_of(convergence_timeout(prepared.trial, driver), driver.failover_time)
     limit_s = limit_for_outages(evidence, without_holds_s, holds_s)
-    return None if limit_s is None else MajorityRecord(limit_s=limit_s, declared=majority_serves(driver))
+    return None if limit_s is None else MajorityRecord(limit_s=limit_s)
 
 
 def _written_plan(prepared: Prepared, collected: Collected) -> list[PlanPart]:
-    """Return the parts of the trial's own plan. The harness in an older bundle records neither rounds nor outcomes."""
+    """Return the parts of the trial's own plan. The harness of a bundle may record neither rounds nor outcomes."""
     return parts_of(prepared.plan) if prepared.trial.plan and collected.rounds else []
 
 

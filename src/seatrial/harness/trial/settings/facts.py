@@ -9,7 +9,6 @@ from typing import Final
 import msgspec
 
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.driver_edition import edition_of, is_witness
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.trial.settings.model import Trial
 
@@ -17,7 +16,6 @@ from seatrial.harness.trial.settings.model import Trial
 class Topic(StrEnum):
     """The questions about a system."""
 
-    EDITION = "edition"
     WITNESSES = "witnesses"
     KEYS = "has keys"
     DELETIONS = "deletes keys"
@@ -40,7 +38,6 @@ class Source(StrEnum):
 
 Value = bool | float | str | list[int] | None
 KEYS: Final = {
-    Topic.EDITION: "edition",
     Topic.WITNESSES: "witnesses",
     Topic.KEYS: "default_workloads",
     Topic.DELETIONS: "supports_deletion",
@@ -97,8 +94,7 @@ class Fact(msgspec.Struct, frozen=True, kw_only=True):
 def declared_facts(trial: Trial, driver: Driver, fixed: Collection[str]) -> Iterator[Fact]:
     """Yield what the system's description says, and the settings of `trial` that the user has `fixed`."""
     is_named = systems.is_named(trial.system)
-    yield Fact.declared(Topic.EDITION, str(edition_of(driver)), "from the system's description")
-    witnesses = [node for node in range(1, trial.nodes + 1) if is_witness(driver, node)]
+    witnesses = [node for node in range(1, trial.nodes + 1) if node in driver.witnesses]
     yield Fact.declared(Topic.WITNESSES, witnesses, "from the system's description")
     yield Fact.declared(Topic.SLOW_START, starts_slowly(driver), "from the system's description")
     if is_named or driver.default_workloads or "workloads" in fixed:

@@ -27,7 +27,7 @@ class Part(NamedTuple):
 def part_of(path: Path, *, is_script: bool) -> Part:
     """Return the digests of a file. `is_script` says whether the subject runs it, so that findings hold a copy."""
     with path.open("rb") as file:
-        whole = hashlib.file_digest(file, "sha256")  # Release 0.7.0 stored this one for every file.
+        whole = hashlib.file_digest(file, "sha256")  # An exploration may have stored this one.
         file.seek(0)
         start = file.read(len(ELF))
         portable = whole

@@ -5,20 +5,20 @@ Invariant: a trial file is complete. The same file, environment and versions pro
 
 from __future__ import annotations
 
-import hashlib
 import math
 import shlex
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Literal, Self
 
 import msgspec
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers.sequences import ChangeSequence, only_one_of
 from seatrial.harness.environments.registry import ENVIRONMENTS, Environment
 from seatrial.harness.trial.settings.checkout import relocation, store_places
+from seatrial.harness.trial.settings.stored_trials import FORMAT as FORMAT
+from seatrial.harness.trial.settings.stored_trials import plan_digest, upgraded
 from seatrial.harness.trial.settings.table import SETTINGS, parse_fields
 from seatrial.harness.trial.settings.table import BadTrial as BadTrial
 from seatrial.harness.trial.settings.table import option_text as option_text
@@ -30,10 +30,8 @@ from seatrial.inputs.misplaced_keys import MisplacedKey, misplaced_keys, with_ad
 from seatrial.inputs.plugins import beside, file_of, local_imports, with_file
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import invalid_choice_message
-from seatrial.text.surrogates import encode_json
 from seatrial.text.toml_layout import toml_text
 
-FORMAT = 2
 RECORDING = "exact.json"
 LOAD_SHAPES = ("steady", "varied", "bursts")
 SCRIPT_DEFAULTS: tuple[tuple[str, object], ...] = (("read_from", "leader"), ("checkers", ()), ("options", {}))
@@ -41,7 +39,6 @@ CLIENTS_MAX = 256
 OBJECTS_MAX = 10_000
 RATE_MIN = 1.0
 VALUE_SIZE_MAX = 4 << 20
-SYSTEMS_WITH_OPERATIONS_OF_0_8 = ("redis",)  # The other named systems still have those of 0.7.
 
 
 class Generated(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -95,8 +92,6 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     checkers: tuple[str, ...] = ()
     options: dict[str, str] = {}
     plan: tuple[dict[str, Any], ...] = ()
-    # The edition of a named system's declared operations. None: "0.6" in a stored trial, and otherwise the newest.
-    operations_edition: Literal["0.6", "0.7", "0.8"] | None = None
     objects: int | None = None  # the new objects that the workload `operations` changes before each episode
     sequences: tuple[ChangeSequence, ...] | None = None  # the changes of further objects, as a finding stores them
     avoided_sequences: tuple[ChangeSequence, ...] | None = None  # None of the `objects` gets all changes of one.
@@ -106,7 +101,6 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     holds: bool | None = None  # With `--env exact`, False holds threads only for a fault, and True also during a stall.
     coverage: bool | None = None  # False: `--env exact` is faster, but records none and holds at fewer places
     fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: at most 3 s
-    planner: Literal[1, 2] | None = None  # 1: one fault after another; 2: episodes (the default)
     tunables: dict[str, str] | None = None  # the options that the seed picked; `options` override them
     generated: Generated | None = None  # written by a run: its plan, which a replay uses
     recording: str | None = None  # the execution that a run with `--env exact` must repeat
@@ -136,8 +130,6 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if self.outage_wait_s is not None and not 1 <= self.outage_wait_s <= 3600:
             raise BadTrial(f"outage_wait_s = {self.outage_wait_s:g}: give a number of seconds from 1 to 3600")
         self._validate_load()
-        if self.planner not in (None, 1, 2):
-            raise BadTrial(f"--planner {self.planner}: give 1 or 2")
         if self.seed < 0:
             raise BadTrial(f"seed {self.seed}: the seed must be 0 or more")
 
@@ -152,23 +144,6 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise BadTrial(f"objects = {self.objects}: give a number from 1 to {OBJECTS_MAX}")
         if self.load_shape not in (None, *LOAD_SHAPES):
             raise BadTrial(f"--load-shape: {invalid_choice_message(self.load_shape, LOAD_SHAPES)}")
-
-    @property
-    def has_base_operations(self) -> bool:
-        """Whether a named system gets the operations of release 0.6, which stored its trials without an edition."""
-        if self.operations_edition is None:
-            return self.format is not None
-        return self.operations_edition == Edition.BASE.value
-
-    @property
-    def newest_operations_edition(self) -> Literal["0.7", "0.8"]:
-        """The last edition that has changed the operations of its named system. A new trial gets this edition."""
-        return "0.8" if self.system in SYSTEMS_WITH_OPERATIONS_OF_0_8 else "0.7"
-
-    @property
-    def has_earlier_operations(self) -> bool:
-        """Whether a new trial of its named system would get other operations."""
-        return self.operations_edition not in (None, self.newest_operations_edition, Edition.V0_8.value)
 
     @property
     def has_search_requests(self) -> bool:
@@ -193,10 +168,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     @property
     def plan_inputs(self) -> str:
         """A digest of the settings from which the fault plan is generated. It ignores where the user's files are."""
-        names = [Path(name).name for name in (self.system, *self.faults)]
-        inputs = (names, self.nodes, self.seed, float(self.duration_s), self.planner or 1)
-        limits = [float(limit) for limit in self.fault_duration_s or ()]
-        return hashlib.sha256(encode_json([inputs, limits])).hexdigest()[:16]
+        return plan_digest(msgspec.structs.asdict(self))
 
     @property
     def stored_plan(self) -> tuple[dict[str, Any], ...]:
@@ -218,42 +190,45 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             misplaced = misplaced_keys(text_of(data), table, cls)
             if stray := next((one for one in misplaced if one.table == ("plan",)), None):
                 raise BadTrial(f"a fault of the plan has no key {stray.key!r}")
-            trial = cls.of_table(table, path.resolve().parent)
+            return cls.fields_of(table, path.resolve().parent) | _recording_beside(path)
         except OSError as error:
             raise BadTrial(f"cannot read {path}: {error.strerror}") from error
         except ValueError as error:
             raise BadTrial(with_advice(f"{path}: {error}", misplaced)) from error
-        fields = {field: value for field, value in msgspec.structs.asdict(trial).items() if field in table}
-        is_recorded = path.name == "trial.toml" and path.with_name(RECORDING).exists()
-        return fields | ({"recording": str(path.with_name(RECORDING).absolute())} if is_recorded else {})
 
     @classmethod
     def warnings_about(cls, path: Path) -> list[str]:
-        """Return a warning for each top-level key that a valid trial file has in a table, such as [options]."""
+        """Return the `differences_of` a valid trial file, and a warning for each top-level key that is in a table."""
         data = read_settings(path)
         table = toml_of(data)
         misplaced = misplaced_keys(text_of(data), table, cls)
         if "format" in table:  # A run has written it, and it stores each option as text.
             misplaced = [one for one in misplaced if not isinstance(one.value, str)]
-        return [f"{path}: {one.describe()}" for one in misplaced]
+        return [f"{path}: {text}" for text in (*cls.differences_of(path), *(one.describe() for one in misplaced))]
+
+    @staticmethod
+    def differences_of(path: Path) -> Sequence[str]:
+        """Return the ways in which a new run of a valid trial file differs from the run that stored it."""
+        return upgraded(parse_fields(toml_of(read_settings(path)))).differences
 
     @classmethod
     def of_table(cls, table: dict[str, Any], directory: Path) -> Self:
-        """Build a trial from a parsed trial file. The user's files that it names are looked up in `directory` first.
+        """Build a trial from a parsed trial file; see `fields_of`. Raises ValueError."""
+        return cls(**cls.fields_of(table, directory))
+
+    @classmethod
+    def fields_of(cls, table: dict[str, Any], directory: Path) -> dict[str, Any]:
+        """Return the fields that a parsed trial file sets. The user's files are looked up in `directory` first.
 
         Raises ValueError, whose message names the field.
         """
-        if table.get("format", FORMAT) != FORMAT:
-            raise BadTrial(f"format = {table['format']!r}: this release reads format {FORMAT}; upgrade Seatrial")
-        trial = parse_struct(parse_fields(table), cls)
-
+        fields = upgraded(parse_fields(table)).fields
+        trial = parse_struct(fields, cls)
         relocated = relocation(directory)
         options = {key: relocated(value) for key, value in trial.options.items()}
-        return (
-            msgspec.structs.replace(trial, options=options)
-            .renamed(relocated)
-            .renamed(lambda name: beside(name, directory))
-        )
+        trial = msgspec.structs.replace(trial, options=options).renamed(relocated)
+        trial = trial.renamed(lambda name: beside(name, directory))
+        return {field: getattr(trial, field) for field in fields}
 
     def renamed(self, name: Callable[[str], str]) -> Self:
         """Return a copy of the trial with the function `name` applied to each name that may refer to a user's file.
@@ -322,15 +297,14 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         trial file `stored`.
         """
         has_script = self.plan or self.stored_plan or self.has_cohort or self.is_searched or self.outage_wait_s
-        # The engine's recording is beside the file, and no option chooses the edition of the operations.
-        if has_script or self.runs_in.has_engine or self.has_earlier_operations:
+        # The engine's recording is beside the file.
+        if has_script or self.runs_in.has_engine:
             return shlex.join(["seatrial", "run", str(stored)])
         # A value is omitted if the resolver would give it anyway.
         implied = msgspec.structs.asdict(Trial()) | dict.fromkeys(("system", "workloads", "duration_s", "seed"))
         if self.version:  # A driver may prefer another environment for some versions.
             implied["environment"] = None
-        implied["planner"] = 2 if self.faults else 1
-        values = msgspec.structs.asdict(self) | {"planner": self.planner or 1}
+        values = msgspec.structs.asdict(self)
         command = ["seatrial", "run"]
         for setting in SETTINGS:
             if values[setting.field] != implied[setting.field]:
@@ -338,3 +312,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         for key, value in sorted(self.options.items()):
             command += ["--option", f"{key}={value}"]
         return shlex.join(command)
+
+
+def _recording_beside(path: Path) -> dict[str, str]:
+    """Return the field `recording` if the trial file is that of a run which the engine has recorded."""
+    recording = path.with_name(RECORDING)
+    return {"recording": str(recording.absolute())} if path.name == "trial.toml" and recording.exists() else {}

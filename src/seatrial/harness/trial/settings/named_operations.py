@@ -12,10 +12,6 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.registry import Settings
 
 
-def with_operations_edition(trial: Trial, driver: Driver) -> Trial:
-    return trial
-
-
 def driver_of(trial: Trial, options: Mapping[str, str]) -> Driver:
     """Return a driver that lists the trial's operations. What it documents can depend on them. Raises ValueError."""
     driver = systems.by_name(trial.system, trial.version, options)

@@ -10,8 +10,7 @@ from typing import Self
 from msgspec.structs import replace
 
 from seatrial.checkers.registry import by_model
-from seatrial.harness.cluster.additions import Addition, additions_of
-from seatrial.harness.cluster.driver import Driver, options_needed
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.machine_faults import WITHOUT_SITES
 from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.drivers import registry as systems
@@ -70,8 +69,7 @@ class Prepared:
             if trial.has_search_requests and plan.episodes() and has_digests(driver):
                 _sample_reads(workloads)
             if plan.is_from_checklist:
-                _spare_followers(workloads)
-                _allow_early_write(workloads, driver)
+                _shorten_for_checklist(workloads)
             allow_deletions(workloads, trial, driver)
             options = options_of(trial, plan, driver)
             if options != trial.options:
@@ -169,23 +167,18 @@ def _sample_reads(workloads: tuple[Workload, ...]) -> None:
             workload.samples = True
 
 
-def _allow_early_write(workloads: tuple[Workload, ...], driver: Driver) -> None:
+def _shorten_for_checklist(workloads: tuple[Workload, ...]) -> None:
+    """Try a write early, and send fewer final reads to nodes that refuse them. The leader still gets each read."""
     for workload in workloads:
         if isinstance(workload, KvWorkload):
-            workload.writes_early = Addition.EARLY_FIRST_WRITE in additions_of(driver)
-
-
-def _spare_followers(workloads: tuple[Workload, ...]) -> None:
-    """Send fewer final reads to nodes that refuse them. Each key is still read from the leader."""
-    for workload in workloads:
-        if isinstance(workload, KvWorkload):
+            workload.writes_early = True
             workload.last_keys = FEW_LAST_KEYS
 
 
 def options_of(trial: Trial, plan: FaultPlan, driver: Driver) -> dict[str, str]:
     """Return the options to start the system with: those that the seed picked, the plan needs and the user has set."""
     options = dict(trial.tunables or {})
-    for need, enabling in options_needed(driver).items():
+    for need, enabling in driver.options_for.items():
         if any(need in fault.requirements for fault in plan.faults):
             options |= enabling
     return options | trial.options

@@ -26,9 +26,7 @@ from seatrial.harness.environments.registry import real_environment_for
 from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
 from seatrial.harness.faults.registry import by_name as fault_by_name
 from seatrial.harness.faults.targets import qualified
-from seatrial.harness.trial.settings.earlier_releases import upgraded
 from seatrial.harness.trial.settings.model import FORMAT, BadTrial, Trial
-from seatrial.harness.trial.settings.named_operations import with_operations_edition
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.sizing import declared_workloads, setting_of, tuned, with_fitted_durations
 from seatrial.harness.workloads.user_client import Client
@@ -50,7 +48,7 @@ def resolve(
     `upgrade_from` the older one. Raises BadTrial.
     """
     try:
-        fields = {"seed": fresh_seed()} if file is None else upgraded(file, options)
+        fields = {"seed": fresh_seed()} if file is None else file
         request = _merged(fields, options)
         if upgrade_from is not None:
             request["options"] = _with_older_build(request, upgrade_from)
@@ -94,7 +92,7 @@ def _with_defaults(trial: Trial, request: Mapping[str, Any], from_file: Trial) -
         from_file: The trial as the file alone describes it. It has a `format` if an earlier run stored the file.
     """
     driver = systems.by_name(trial.system, trial.version, trial.options)
-    trial = with_operations_edition(_with_defaults_of(driver, trial, request), driver)
+    trial = _with_defaults_of(driver, trial, request)
     # `--env exact` (the engine) has its own default rate. A trial that such a run stored keeps its rate, even None.
     has_stored_rate = from_file.format is not None and from_file.runs_in.has_engine
     if trial.runs_in.has_engine and trial.rate is None and not has_stored_rate:
@@ -113,16 +111,13 @@ def _has_stored_fault_durations(trial: Trial, from_file: Trial) -> bool:
 
     They do if the settings from which the faults are planned are unchanged, apart from the seed.
     """
-    was_planned_by_a_run = from_file.format is not None and from_file.planner is not None
-    if not was_planned_by_a_run:
+    if from_file.format is None:
         return False
     return replace(from_file, seed=trial.seed).plan_inputs == trial.plan_inputs
 
 
 def _with_load_shape(trial: Trial) -> Trial:
-    # The short faults of planner 1 leave the system no time to react while the clients are quiet.
-    may_vary = trial.planner == 2 or trial.fault_duration_s is not None
-    if trial.load_shape is None and trial.faults and may_vary:
+    if trial.load_shape is None and trial.faults:
         return replace(trial, load_shape="varied")
     return trial
 
@@ -221,7 +216,7 @@ def _expanded_faults(trial: Trial, driver: Driver) -> tuple[str, ...]:
     # Packet faults are excluded, so that a seed has the same plan in every environment with real processes.
     has = {"links", *({"messages"} if trial.system == "own" else ())}
     has |= {need for need in (*NEEDS, "clients", "companions") if trial.runs_in.lacks(driver, need) is None}
-    if trial.system != "own":  # The plans of the built-in server stay the same in every release.
+    if trial.system != "own":  # These would change the plans of the built-in server's seeds.
         has |= {need for need in DRIVER_NEEDS if trial.runs_in.lacks(driver, need) is None}
     kinds = every_kind(nodes=trial.nodes + sum(map(len, setting_of(trial, driver).service_groups)), has=has)
     left_out = [fault_by_name(name.removeprefix("-")) for name in omitted]
@@ -240,8 +235,8 @@ def describe_plan(prepared: Prepared) -> Iterator[str]:
         return
     lengths = [fault.duration_us / 1e6 for fault in faults]
     count = f"{len(faults)} fault{'s' if len(faults) > 1 else ''}"
-    yield f"plan    {count} of {min(lengths):.2g} to {max(lengths):.2g} s, by planner {trial.planner or 1}"
+    yield f"plan    {count} of {min(lengths):.2g} to {max(lengths):.2g} s"
     outages = [fault.duration_us / 1e6 for fault in faults if fault.has(Trait.OUTAGE)]
     if outages and trial.nodes > 1 and max(outages) < (driver.failover_time or 0):
-        remedy = "a longer --duration or --fault-duration" if trial.planner == 2 else "--planner 2"
+        remedy = "a longer --duration or --fault-duration"
         yield f"warning no fault outlasts a failover, which takes {driver.failover_time:g} s; use {remedy}"

@@ -2,27 +2,21 @@
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from seatrial.checkers.majority import ANY_MINORITY, limit_of
-from seatrial.checkers.problems import Omission, OmissionKind
+from seatrial.checkers.majority import limit_of
 from seatrial.env import Rng
-from seatrial.harness.cluster.additions import additions_of, majority_serves
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
-from seatrial.harness.cluster.driver_edition import declared_by, edition_of
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.projects import ProjectDriver
 from seatrial.harness.faults.episodes import FAILOVERS, FEW_KINDS, Setting
 from seatrial.harness.faults.generators.obligations import Rank, obligations_of
-from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault, parse_kinds, wide_pace
+from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
-from seatrial.harness.faults.released.sequential import generate
-from seatrial.harness.faults.released.unstored_episodes import plan_of_release_0_2
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
 from seatrial.harness.trial.settings.model import Generated, Trial
 from seatrial.harness.trial.settings.table import option_text
@@ -47,35 +41,19 @@ def plan_for(trial: Trial, driver: Driver) -> FaultPlan:
     """Return the plan that the trial stores, or else the one that its seed generates. Raises ValueError."""
     if trial.stored_plan:
         return FaultPlan.from_data(trial.stored_plan)
-    choices = choices_of(trial)
+    if not trial.faults:
+        return FaultPlan()
     duration_us = int(trial.duration_s * SECOND_US)
-    if trial.planner == 2:
-        plan = generate_episodes(choices, setting_of(trial, driver), duration_us=duration_us, seed=trial.seed)
-        if UPGRADE.kind in trial.faults:
-            return with_upgrades(plan, trial.nodes, trial.seed, may_downgrade=driver.allows_downgrade)
-        return plan
-    pace = wide_pace(*trial.fault_duration_s) if trial.fault_duration_s else None
-    return generate(
-        choices,
-        nodes=trial.nodes,
-        duration_us=duration_us,
-        seed=trial.seed,
-        pace=pace,
-        tells_leader=driver.tells_leader,
-    )
-
-
-def unstored_plan(trial: Trial, driver: Driver) -> FaultPlan:
-    """Return the plan of a trial with episodes that release 0.2 stored. Raises ValueError."""
-    setting = dataclasses.replace(setting_of(trial, driver), survives_on_all_nodes=TOTAL_CRASHES)
-    duration_us = int(trial.duration_s * SECOND_US)
-    return plan_of_release_0_2(choices_of(trial), setting, duration_us=duration_us, seed=trial.seed)
+    plan = generate_episodes(choices_of(trial), setting_of(trial, driver), duration_us=duration_us, seed=trial.seed)
+    if UPGRADE.kind in trial.faults:
+        return with_upgrades(plan, trial.nodes, trial.seed, may_downgrade=driver.allows_downgrade)
+    return plan
 
 
 def choices_of(trial: Trial) -> tuple[Choice, ...]:
-    """Return the requested faults. Among episodes, upgrades are planned separately. Raises ValueError."""
+    """Return the requested faults. Upgrades are planned separately. Raises ValueError."""
     choices = parse_kinds(",".join(trial.faults))
-    return tuple(choice for choice in choices if choice != UPGRADE or trial.planner != 2)
+    return tuple(choice for choice in choices if choice != UPGRADE)
 
 
 def omitted_obligations(trial: Trial, driver: Driver, faults: Iterable[PlannedFault]) -> list[str]:
@@ -108,7 +86,6 @@ def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
         clients=driver.clients,
         isolated=isolated,
         driver=driver,
-        edition=edition_of(driver),
     )
     check_at_level(workloads, trial.consistency)
     return workloads
@@ -150,10 +127,11 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
             f"survives_on_all_nodes of {driver.name} is {driver.survives_on_all_nodes!r}; give a list with "
             f"{', '.join(TOTAL_CRASHES)}, both or neither"
         )
+    shortest_s, longest_s = trial.fault_duration_s or DEFAULT_RANGE_S
     majority_wait_s = limit_of(convergence_timeout(trial, driver), driver.failover_time)
     return Setting(
         nodes=trial.nodes,
-        duration_range_us=wide_pace(*trial.fault_duration_s or DEFAULT_RANGE_S).on_us,
+        duration_range_us=(round(shortest_s * SECOND_US), round(longest_s * SECOND_US)),
         tells_leader=driver.tells_leader,
         snapshot_transfer=driver.log_events.get("snapshot-transfer", ""),
         survives_on_all_nodes=driver.survives_on_all_nodes,
@@ -163,22 +141,19 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         has_large_values=(trial.value_size or 0) >= LARGE_VALUE_BYTES,
         has_operations="operations" in trial.workloads,
         has_user_workload=any(map(plugins.is_reference, trial.workloads)),
-        tests_any_minority=not ANY_MINORITY.obstacle(edition_of(driver)),
-        may_spare_a_node=declared_by(driver, "majority_serves", bool) is not False,
+        may_spare_a_node=driver.majority_serves,
         writes_need_all_nodes=_writes_need_all_nodes(trial, driver),
         tells_state=_tells_state(driver),
         tells_digest=has_digests(driver),
         has_registers=not {"kv", "set", "lin-kv"}.isdisjoint(trial.workloads),
         is_leaderless=bool(driver.leaderless),
-        edition=edition_of(driver),
-        additions=additions_of(driver),
-        majority_wait_us=round(majority_wait_s * SECOND_US) if _majority_may_serve(driver) else 0,
+        majority_wait_us=round(majority_wait_s * SECOND_US) if driver.majority_serves else 0,
     )
 
 
 def _writes_need_all_nodes(trial: Trial, driver: Driver) -> bool:
     client = driver.clients.get("operations")
-    return set(trial.workloads) == {"operations"} and declared_by(client, "waits_for_all_nodes", bool) is True
+    return set(trial.workloads) == {"operations"} and getattr(client, "waits_for_all_nodes", False)
 
 
 def has_digests(driver: Driver) -> bool:
@@ -193,27 +168,8 @@ def _tells_state(driver: Driver) -> bool | None:
     return None if driver.implements("status") else False
 
 
-def omitted_minorities(trial: Trial, driver: Driver) -> list[Omission]:
-    """Return an omission for a trial of a search, if only its edition keeps the search from testing every minority."""
-    obstacle = ANY_MINORITY.obstacle(edition_of(driver))
-    is_searched = trial.has_search_requests and trial.nodes >= 3
-    if not (obstacle and is_searched and _majority_may_serve(driver)):
-        return []
-    return [Omission(f"not tested: {obstacle}", OmissionKind.FAULT, ANY_MINORITY.summary)]
-
-
-def _majority_may_serve(driver: Driver) -> bool:
-    """Return whether the system claims to serve without one node, or a run may observe that it should."""
-    if (declared := majority_serves(driver)) is not None:
-        return declared
-    if not isinstance(driver, TomlDriver):
-        return driver.tells_leader
-    may_show_election = driver.tells_leader and driver.status_has_term
-    return driver.status_has_log or (may_show_election and ANY_MINORITY.applies_in(edition_of(driver)))
-
-
 def with_fitted_durations(trial: Trial, driver: Driver, *, may_grow: bool) -> Trial:
-    """Return the trial with planner 2, and with faults that last long enough to cause a failover in this system.
+    """Return the trial with faults that last long enough to cause a failover in this system.
 
     Args:
         may_grow: Whether the trial's duration may be extended until all obligations fit. If false, the faults are
@@ -222,9 +178,9 @@ def with_fitted_durations(trial: Trial, driver: Driver, *, may_grow: bool) -> Tr
     Raises:
         ValueError: The trial's faults are invalid for this system.
     """
-    if not trial.faults or trial.planner == 1:
+    if not trial.faults:
         return trial
-    candidates = [replace(trial, planner=2, fault_duration_s=limits) for limits in _duration_ranges(trial, driver)]
+    candidates = [replace(trial, fault_duration_s=limits) for limits in _duration_ranges(trial, driver)]
     if may_grow:
         return _grown(candidates[0], driver)
     fitting = (one for one in candidates if _needed_s(one, driver, Rank.FAILOVER) <= trial.duration_s)
@@ -261,9 +217,9 @@ def _needed_s(trial: Trial, driver: Driver, rank: Rank) -> float:
 def tuned(trial: Trial, driver: Driver) -> Trial:
     """Return the trial with a value chosen from its seed for each of the driver's tunable options.
 
-    An option that the user has set is left alone.
+    An option that the user has set is left alone. So is a trial without generated faults, unless it had tunables.
     """
-    if trial.planner != 2:
+    if not trial.faults and trial.tunables is None:
         return trial
     rng = Rng(trial.seed).child("tunables")
     picked = {name: rng.child(name).choice(values) for name, values in driver.tunables.items()}

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from seatrial.inputs.durations import seconds
+from seatrial.inputs.sizes import size_bytes
 from seatrial.inputs.system_names import shown_name, system_name
 
 
@@ -42,11 +43,11 @@ def parse_rate(text: str) -> float:
 
 
 def parse_size(text: str) -> int:
-    """Parse "100", "4KiB", "4KB" or "4k" into bytes. A kilobyte has 1,024 bytes. Raises BadTrial."""
-    match = re.fullmatch(r"(\d{1,12}) ?(?:([km])i?)?b?", text.strip().lower())
-    if match is None:
-        raise BadTrial(f"--value-size {text!r}: give a number of bytes, such as 100 or 4KiB")
-    return int(match[1]) << {None: 0, "k": 10, "m": 20}[match[2]]
+    """Parse the text of --value-size into bytes. Raises BadTrial."""
+    try:
+        return size_bytes(text)
+    except ValueError as error:
+        raise BadTrial(f"--value-size: {error}") from error
 
 
 def words(text: str) -> tuple[str, ...]:
@@ -103,7 +104,6 @@ SETTINGS: Final = (
         parse_duration_range,
         lambda both: "-".join(f"{round(s, 6)}s" for s in both),
     ),
-    Setting("planner", "planner"),
     Setting("checkers", "checker", words, ",".join),
     Setting("duration_s", "duration", parse_duration, _format_seconds),
     Setting("seed", "seed"),

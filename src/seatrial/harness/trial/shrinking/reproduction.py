@@ -54,7 +54,7 @@ class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The number of runs with new seeds in which a script has failed alike, and the number of all such runs.
 
     `established` is the least that every failing run established, and `omitted` has the subjects of their omissions.
-    Releases before 0.7.0 stored neither. `outcomes` omits the runs that releases before 0.10.0 have measured.
+    A stored measurement may lack both, and its `outcomes` may omit some or all of its runs.
     """
 
     failed: Count = 0
@@ -96,7 +96,7 @@ class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def has_unknown_runs(self) -> bool:
-        """Whether a release before 0.10.0 has begun the measurement."""
+        """Whether the outcomes of some runs were not stored."""
         return self.known_runs < self.runs
 
     def with_run(self, run: Attempt, counts: Callable[[Problem], bool]) -> Reproduction:
@@ -258,7 +258,7 @@ def repeats_of(trial: Trial, measured: Reproduction = UNMEASURED) -> int:
     plan = FaultPlan.from_data(trial.plan)
     if has_many_writes(plan):
         return 1
-    # The hundreds of writes before a snapshot cost more than a run's start. Release 0.9 repeated them nevertheless.
+    # The hundreds of writes before a snapshot cost more than a run's start.
     if any(fault.snapshot_wait for fault in plan.faults) and not measured.has_unknown_runs:
         return 1
     built = [fault.build() for fault in plan.faults]

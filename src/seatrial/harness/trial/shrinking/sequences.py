@@ -45,7 +45,7 @@ class Case(NamedTuple):
 
     signature: Signature
     sequence: ChangeSequence
-    has_lost: bool | None = False  # None if it is unclear, or if an entry of release 0.7.0 does not say
+    has_lost: bool | None = False  # None if it is unclear, or if a stored entry does not say
     severity: Severity = Severity.MILD
 
     @property

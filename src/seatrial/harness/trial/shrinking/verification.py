@@ -126,6 +126,7 @@ class Verification:
     omitted: dict[str, str] = field(default_factory=dict)
     obstacle: str = ""
     others: set[Signature] = field(default_factory=set)
+    of_script: set[Signature] = field(default_factory=set)  # those of all problems in the runs of the script itself
     discoveries: dict[Signature, Attempt] = field(default_factory=dict)
     ambiguous: Attempt | None = None
     ambiguity: str = ""
@@ -332,7 +333,7 @@ class Verification:
 
 
 def is_of_kind(problem: Problem, anomalies: Collection[str]) -> bool:
-    return any(signature.anomaly in anomalies for signature in problem.signatures)
+    return problem.signature.anomaly in anomalies
 
 
 def _listed(shortfalls: Sequence[Shortfall]) -> str:

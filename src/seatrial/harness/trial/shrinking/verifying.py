@@ -81,7 +81,7 @@ def verifying(
         is_related: Returns whether it may be the same bug. If not, and a drawn trial has it, it is a discovery.
             By default, the problems that count may be.
         is_ambiguous: Returns whether it may be a second bug. That rules out a fix, but does not end the wait.
-        anomalies: The finding's own. Without the edition of their check, they recur only as warnings.
+        anomalies: The finding's own kinds of anomaly.
         name_of: Returns the name of the finding to which a problem that does not count belongs.
         draw: Returns the trial of a search with this number and the same settings.
         old: The build that had the finding, if it may still be there.
@@ -109,6 +109,8 @@ def verifying(
         batch = list(islice(runs, min(limits.width(), missing.scripts + missing.variations)))
         attempts = (yield [run.trial for run in batch]) if batch else []
         for attempt, (_, form) in zip(attempts, batch, strict=True):
+            if not form.is_variation:
+                evidence.of_script.update(problem.signature for problem in attempt.problems)
             problems = sorted(filter(counts, attempt.problems), key=lambda one: (one.signature.rank, one.signature))
             if problems and form is Form.DRAWN and (yield from _is_another_bug(attempt, trial, limits, recurs)):
                 evidence.discoveries.setdefault(problems[0].signature, attempt)
@@ -117,9 +119,6 @@ def verifying(
             elif problems:
                 evidence.add_ambiguous(attempt, problems[0])
             evidence.obstacle = _unconfirmed_among(anomalies, attempt.summary) or evidence.obstacle
-            if warnings := [one for one in attempt.summary.edition_warnings if one.signature.anomaly in anomalies]:
-                evidence.obstacle = f"it has recurred as a warning: {warnings[0].describe()}"
-                return evidence
             evidence.add(_as_in_a_search(attempt) if form is Form.DRAWN else attempt, form)
         if evidence.is_hopeless:
             return evidence

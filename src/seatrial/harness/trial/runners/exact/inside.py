@@ -33,6 +33,7 @@ from seatrial.harness.trial.live.phases import CouldNotRun
 from seatrial.harness.trial.runners.run import on_processes
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.stored_trials import upgraded
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.history import Assertion
 from seatrial.lifetimes import cancellation
@@ -49,6 +50,12 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     trial: Trial
     directory: str
 
+    @classmethod
+    def decode(cls, text: str | bytes) -> Order:
+        """Read an order, which may be that of a stored recording. Raises ValueError."""
+        order = decode_json(text, dict)
+        return msgspec.convert(order | {"trial": upgraded(order.get("trial", {})).fields}, cls)
+
 
 class InsideResults(msgspec.Struct, frozen=True, kw_only=True):
     """The results that the checkers need besides the record files. `problem` is set if the trial could not run."""
@@ -60,7 +67,7 @@ class InsideResults(msgspec.Struct, frozen=True, kw_only=True):
     faults_ns: int = 0
     holds_s: float = 0
     stops: list[Stop] = []
-    unfinished: list[str] = []  # the stops of the harness in a bundle from before 0.7.0
+    unfinished: list[str] = []  # the reasons from a bundle's harness that records no `stops`
     episode_rounds: list[Round] = []
     final_round: Round | None = None
     observed: Claims | None = None
@@ -133,7 +140,7 @@ def main() -> None:
     control(Request.PARK)
     random.seed()
     try:
-        order = decode_json((WORK_DIRECTORY / ORDER).read_bytes(), Order)
+        order = Order.decode((WORK_DIRECTORY / ORDER).read_bytes())
         (WORK_DIRECTORY / ORDER).unlink()
         outcome = _carry_out(order, RunDirectory(WORK_DIRECTORY))
     except (CouldNotRun, KeyboardInterrupt) as error:  # `loop_watchdog.Blocked` carries the reason

@@ -132,7 +132,7 @@ class ExactRun:
 
     def use_programs_of(self, bundle: Bundle, recorded: Recording) -> None:
         """Run this trial with the programs of another execution, whose trial had the same system."""
-        order = decode_json(recorded.launch.order, dict)  # The bundle's harness rejects the fields of later releases.
+        order = decode_json(recorded.launch.order, dict)  # The bundle's harness rejects fields that it does not know.
         order["trial"] |= {name: getattr(self.trial, name) for name in PLAN_FIELDS}
         if self.trial.outage_wait_s is None:
             order["trial"].pop("outage_wait_s", None)
@@ -143,7 +143,7 @@ class ExactRun:
         """Return the recorded order if the user's files are still where it says, because paths affect an execution."""
         trial = msgspec.structs.replace(self.trial, bundle=None).renamed(_absolute)
         if self.recorded is not None:
-            stored = decode_json(self.recorded.launch.order, Order)
+            stored = Order.decode(self.recorded.launch.order)
             is_there = stored.directory == str(WORK_DIRECTORY) or Path(stored.directory).is_dir()
             if is_there and _users_texts(stored.trial) == _users_texts(trial):
                 return self.recorded.launch.order
@@ -307,7 +307,7 @@ class ExactRun:
 
 def _launcher_of(driver: Driver, encoded: str, recorded: Recording | None) -> Launcher:
     """Return the launcher of an encoded `Order`. Encoding a recorded one again could change it, such as 6 to 6.0."""
-    order = decode_json(encoded, Order)
+    order = Order.decode(encoded)
     return HarnessLauncher(
         driver,
         encoded,
@@ -410,7 +410,7 @@ def trace_exact(run: RunDirectory, verdict: dict[str, Json], replay: ExactRun | 
 
 def _relaunch(recorded: Recording) -> tuple[Launcher, Driver]:
     """Return the means to repeat a recording with this host's programs."""
-    driver = Prepared.of(decode_json(recorded.launch.order, Order).trial, with_workloads=False).driver
+    driver = Prepared.of(Order.decode(recorded.launch.order).trial, with_workloads=False).driver
     return _launcher_of(driver, recorded.launch.order, recorded), driver
 
 

@@ -13,7 +13,6 @@ from seatrial.engine import trust
 from seatrial.engine.build import short_digest
 from seatrial.engine.bundle import Bundle
 from seatrial.engine.recording import Recording
-from seatrial.harness.trial.settings.earlier_releases import upgraded
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.inputs.files import PACKAGE, text_of
 from seatrial.inputs.plugins import file_of, suffix_of
@@ -42,16 +41,9 @@ def has_recorded_settings(new: Path, stored: Path, recorded: Recording) -> bool:
 
 
 def _settings(path: Path) -> Trial:
-    """Load a stored trial, without the details that depend on the release or the checkout that wrote it.
-
-    Old fields are upgraded, references to files lose their directories, and the format, recording and bundle are
-    cleared.
-    """
-    trial = Trial(**upgraded(Trial.read_fields(path), {}))
-    trial = trial.renamed(lambda name: Path(name).name if file_of(name) else name)
-    planner = trial.planner or 1  # A trial that names no planner has used the first one.
-    trial = msgspec.structs.replace(trial, operations_edition=trial.operations_edition or "0.6")
-    return msgspec.structs.replace(trial, format=None, planner=planner, recording=None, bundle=None)
+    """Load a stored trial, without the directories of its files, its format, its recording and its bundle."""
+    trial = Trial.load(path).renamed(lambda name: Path(name).name if file_of(name) else name)
+    return msgspec.structs.replace(trial, format=None, recording=None, bundle=None)
 
 
 def read_trial(path: Path, changes: dict[str, Any], *, allow_code: bool) -> dict[str, Any]:
@@ -92,7 +84,7 @@ def has_bundled_system(system: str, bundle: Bundle, recorded: Recording) -> bool
 
 
 def had_holds_at_all_times(recording: Path) -> bool:
-    """Return whether a release before 0.10.0 made a recording. Its trials had no setting `holds`. Raises BadTrial."""
+    """Return whether a recording's harness had no setting `holds`, and so always held threads. Raises BadTrial."""
     if not recording.exists():
         return False
     try:
@@ -104,8 +96,8 @@ def had_holds_at_all_times(recording: Path) -> bool:
 def changed_own_files(recorded: Recording) -> list[str]:
     """Return the files of the user's that a recorded run used, and that have other contents on this host now."""
     own = [Path(name) for name in recorded.inputs if name.startswith("/") and not name.endswith(".pyc")]
-    # Another installation of Seatrial may have made the recording.
-    harnesses = [path.parent for path in own if path.match(f"{PACKAGE.name}/former_names.txt")]
+    # Another installation of Seatrial may have made the recording. Its imports have listed this directory.
+    harnesses = [path.parents[1] for path in own if path.match(f"{PACKAGE.name}/harness/cluster")]
     installed = (*SYSTEM_DIRECTORIES, sys.prefix, sys.base_prefix, str(PACKAGE), *map(str, harnesses))
     own = [path for path in own if not any(map(path.is_relative_to, installed)) and path.is_file()]
     return [str(path) for path in own if recorded.has_changed(path)]

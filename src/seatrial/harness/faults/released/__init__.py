@@ -1,1 +1,0 @@
-"""The planners of earlier releases. Their plans never change, because stored trials depend on them."""
