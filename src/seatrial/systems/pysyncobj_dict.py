@@ -21,12 +21,13 @@ from seatrial.systems.pysyncobj_node import serve
 from seatrial.systems.versions import too_old
 
 MODULES = "pysyncobj.batteries, hashlib, json, socketserver"  # Importing them brings their bytecode up to date.
+LINE_BYTES_MAX = 64 << 20  # The default of asyncio is too small for a large value.
 
 
 class Registers(Client):
     async def open(self) -> None:
         address = self.node.address("client")
-        self.reader, self.writer = await asyncio.open_connection(address.host, address.port)
+        self.reader, self.writer = await asyncio.open_connection(*address, limit=LINE_BYTES_MAX)
 
     async def read(self, *question: object) -> Any:
         self.writer.write(json.dumps(question).encode() + b"\n")

@@ -57,6 +57,24 @@ def test_a_loss_does_not_excuse_a_read_that_a_former_leader_can_explain(system, 
     assert bool(by_name(system, None, {}).documented(anomaly, faults)) == is_covered
 
 
+@pytest.mark.parametrize(
+    ("system", "library", "options", "majority_serves"),
+    [
+        ("postgres", "psycopg", {}, False),
+        ("patroni", "psycopg", {}, True),
+        ("kafka", "kafka", {"min.insync.replicas": "2"}, True),
+        ("kafka", "kafka", {"min.insync.replicas": "3"}, False),
+        ("mongodb", "pymongo", {}, True),
+        ("mongodb", "pymongo", {"w": "3"}, False),
+        ("rabbitmq", "aio_pika", {}, True),
+        ("rabbitmq", "aio_pika", {"queue_type": "classic"}, False),
+    ],
+)
+def test_a_majority_must_serve_unless_a_setting_makes_writes_need_more(system, library, options, majority_serves):
+    pytest.importorskip(library)
+    assert by_name(system, None, options).majority_serves == majority_serves
+
+
 OWN_OPERATIONS = """
 from seatrial.api import Client, operation
 
