@@ -35,7 +35,7 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--cluster-option": {
         "action": "append",
         "metavar": "KEY=VALUE",
-        "help": "an option of the system, or a key such as majority_serves=false; repeatable (a test's own options win)",
+        "help": "an option of the system, or a key such as majority_serves=false; repeatable (a test's options win)",
     },
     "--cluster-seed": {
         "type": int,

@@ -61,7 +61,7 @@ def test_a_wrong_key_or_value_is_rejected(option, given, message):
 
 
 def test_a_setting_of_the_server_with_a_similar_name_is_passed_on():
-    assert "statement_timeout" in by_name("etcd", None, {"statement_timeout": "1"}).options
+    assert "statement_timeout" in by_name("kafka", None, {"statement_timeout": "1"}).options
 
 
 @pytest.mark.parametrize("system", ["etcd", "kafka"])
