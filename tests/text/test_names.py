@@ -132,10 +132,10 @@ def test_the_keys_that_an_anomaly_recommends_exist():
     [
         ("lost-write", ["an anomaly", "**Usual causes:**", "imitate", "survives_on_all_nodes"]),
         ("G2-item-realtime", ["# `G2-item-realtime`", "write skew"]),
-        ("majority-stalls", ["majority_serves = false", "edition 0.7"]),
+        ("majority-stalls", ["majority_serves = false"]),
         ("sync-before-acknowledging", ["before a majority had synced it"]),
         ("leaderless", ["has no leader", "**Default:** `false`."]),
-        ("majority_serves", ["**Default:** `true` under edition 0.9"]),
+        ("majority_serves", ["**Default:** `true`.", "`--option majority_serves=VALUE`"]),
         ("digest", ["`status.digest`"]),
         ("[status]", ["# `status`, a key"]),
         ("operations.describe.ignore", ["not compared"]),

@@ -30,7 +30,8 @@ from seatrial.harness.search.record.directory import Listing, only_run_in
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.history import Json
 from seatrial.inputs.plugins import BadExtension
-from seatrial.text.screen import first_screen
+from seatrial.text.ending import row
+from seatrial.text.screen import as_text, first_screen
 from seatrial.text.terminal import printable, printable_line
 
 if TYPE_CHECKING:
@@ -168,6 +169,8 @@ def _check_run(
     if json:
         print(json_library.dumps(as_check_result(verdict, run)))
     else:
+        if "rules_changed" in verdict:
+            print(as_text([row("note", str(verdict["rules_changed"]))]))
         Console(sys.stdout).verdict(verdict, verbose=verbose)
     return EXIT_STATUS[RunSummary.of(verdict).validity]
 

@@ -8,6 +8,7 @@ from typing import Any, Final, get_type_hints
 
 import msgspec
 
+from seatrial.harness.drivers.key_options import KEYS, OPERATION_KEYS
 from seatrial.harness.drivers.packages.installer import Packages
 from seatrial.harness.drivers.toml_schema import SystemFile
 from seatrial.harness.environments.registry import ENVIRONMENTS
@@ -68,9 +69,13 @@ def keys_in(schema: Schema) -> Iterator[tuple[str, Schema]]:
 def described_keys() -> list[KeyEntry]:
     """Return the registry's entries for the keys of a system file, with the values and defaults of the schema."""
     keys = dict(keys_in(_types_of_system()))
+    options = {*KEYS, *(f"operations.*.{key}" for key in OPERATION_KEYS)}
     return [
         msgspec.structs.replace(
-            entry, values=_values_of(keys[entry.name]), default=entry.default or _default_of(keys[entry.name])
+            entry,
+            values=_values_of(keys[entry.name]),
+            default=entry.default or _default_of(keys[entry.name]),
+            option=entry.name.replace("*", "NAME") if entry.name in options else "",
         )
         for entry in registry.system_keys()
     ]

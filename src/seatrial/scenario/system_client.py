@@ -53,10 +53,6 @@ class SystemClient:
                 self._workload = await self._set_up()
             return self._workload
 
-    @property
-    def is_linearizable(self) -> bool:
-        return self._workload is not None and not self._workload.needs_quiet
-
     async def _set_up(self) -> KvWorkload:
         driver = self._cluster.driver
         settings = registry.Settings(use="test", clients=driver.clients, open_http=self._open_http, driver=driver)

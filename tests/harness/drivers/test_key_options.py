@@ -67,9 +67,8 @@ def test_a_setting_of_the_server_with_a_similar_name_is_passed_on():
 @pytest.mark.parametrize("system", ["etcd", "kafka"])
 def test_a_key_of_an_operation_changes_only_that_operation_of_that_driver(system):
     def declarations(options):
-        return {
-            one.name: one.declaration for one in operations_of(by_name(system, None, options).clients["operations"])
-        }
+        client = by_name(system, None, options).clients["operations"]
+        return {one.name: one.declaration for one in operations_of(client)}
 
     before = declarations({})
     read = next(name for name, one in before.items() if one.reads)

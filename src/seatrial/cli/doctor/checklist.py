@@ -28,7 +28,10 @@ from seatrial.harness.trial.settings.prepared import Prepared
 
 WAIT_S: Final = 1.0
 PROBABLE_BUG: Final = "probably a bug: `seatrial search` explains it, and keeps it as a finding"
-UNLESS_VOLATILE: Final = "only if the system is not meant to survive that crash, omit it from survives_on_all_nodes"
+UNLESS_VOLATILE: Final = (
+    "only if the system is not meant to survive that crash, omit it from survives_on_all_nodes, "
+    "which --option can also set"
+)
 
 
 def run_checklist(

@@ -263,9 +263,17 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
 
 
 def _report_settings(prepared: Prepared, report: Report) -> None:
-    if report.settings and report.is_editable:
-        place = "above the first table of the file" if isinstance(prepared.driver, TomlDriver) else "in the driver"
-        report.add("add", "\n".join([f"# {place}", *report.settings]))
+    if not (report.settings and report.is_editable):
+        return
+    if isinstance(prepared.driver, TomlDriver):
+        lines = ["# above the first table of the file", *report.settings]
+    elif plugins.is_reference(prepared.trial.system):
+        lines = ["# in the driver", *report.settings]
+    else:
+        options = (shlex.join(["--option", line.replace(" = ", "=", 1)]) for line in report.settings)
+        lines = ["# to the command", *options]
+    report.add("add", "
+".join(lines))
 
 
 def _report_habits(prepared: Prepared, run: RunDirectory, report: Report) -> None:
@@ -336,7 +344,7 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
     if absence := joining_problem(trial, summary, run):
         return [absence]
     for omission in summary.not_tested:
-        if omission.kind in (OmissionKind.MEMBER, OmissionKind.SPARE, OmissionKind.WITNESS):
+        if omission.kind in (OmissionKind.NODE, OmissionKind.REPLICA, OmissionKind.WITNESS):
             report.add("note", omission.text)
     for warning in summary.edition_warnings:
         if warning.signature.anomaly == READ_NEEDS_WRITE:

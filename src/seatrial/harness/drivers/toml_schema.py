@@ -171,7 +171,7 @@ class SystemFile(Table, frozen=True):
 
     name: Name
     command: Command = ()
-    edition: Any = "0.9"  # ignored
+    edition: Any = None  # ignored
     image: Name = ""
     entrypoint: Command = ()
     user: Name = ""

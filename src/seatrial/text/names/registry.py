@@ -45,14 +45,12 @@ class AnomalyEntry(Entry, frozen=True, kw_only=True):
         causes: The usual causes in the system.
         imitations: The mistakes in a client or a system file that give the same anomaly.
         switch: The key or option that switches the check off.
-        edition: The edition that the check needs, as the rest of the sentence "It needs edition ...".
     """
 
     observed: str
     causes: str
     imitations: str
     switch: str
-    edition: str = ""
 
     def paragraphs(self) -> list[tuple[str, str]]:
         return [
@@ -60,7 +58,6 @@ class AnomalyEntry(Entry, frozen=True, kw_only=True):
             ("Usual causes", self.causes),
             ("Mistakes that imitate it", self.imitations),
             ("To switch it off", self.switch),
-            ("Edition", self.edition and f"It needs edition {self.edition}."),
         ]
 
 
@@ -99,12 +96,14 @@ class KeyEntry(Entry, frozen=True, kw_only=True):
     Attributes:
         default: What applies without the key, if the schema's default does not say that.
         values: The values that it accepts. The schema supplies this.
+        option: The name of the option that sets it too, if there is one.
         example: Lines of TOML.
     """
 
     meaning: str
     default: str = ""
     values: str = ""
+    option: str = ""
     example: str = ""
 
     def is_called(self, name: str) -> bool:
@@ -118,7 +117,9 @@ class KeyEntry(Entry, frozen=True, kw_only=True):
 
     def paragraphs(self) -> list[tuple[str, str]]:
         example = self.example and f"```toml\n{self.example}\n```"
-        return [("", self.meaning), ("Value", self.values), ("Default", self.default), ("", example)]
+        option = self.option and f"`--option {self.option}=VALUE`"
+        facts = [("Value", self.values), ("Default", self.default), ("Without a system file", option)]
+        return [("", self.meaning), *facts, ("", example)]
 
 
 Kind = TypeVar("Kind", bound=Entry)
