@@ -272,8 +272,7 @@ def _report_settings(prepared: Prepared, report: Report) -> None:
     else:
         options = (shlex.join(["--option", line.replace(" = ", "=", 1)]) for line in report.settings)
         lines = ["# to the command", *options]
-    report.add("add", "
-".join(lines))
+    report.add("add", "\n".join(lines))
 
 
 def _report_habits(prepared: Prepared, run: RunDirectory, report: Report) -> None:
