@@ -1,3 +1,4 @@
+import subprocess
 import sys
 
 import pytest
@@ -36,3 +37,15 @@ def test_the_engine_of_a_wheel_is_used_without_a_compilation(tmp_path, capsys, m
     engine = build.built()
     assert (engine.read_bytes(), engine.stat().st_mode & 0o777) == (b"from the wheel", 0o755)
     assert capsys.readouterr().err == ""
+
+
+@pytest.mark.skipif(sys.platform != "linux" or not build.find_compiler(), reason="needs Linux and a C compiler")
+def test_the_base_of_the_engine_calls_nothing_above_it(tmp_path):
+    def link(*sources):
+        flags = [*build.COMMON_FLAGS, "-shared", "-fPIC", "-Wl,--no-undefined", "-o", tmp_path / "base.so"]
+        return subprocess.run([build.find_compiler(), *flags, *sources], capture_output=True, text=True, check=False)
+
+    (tmp_path / "upward.c").write_text("void schedule(void);\nvoid upward(void) { schedule(); }\n")
+    base = sorted(build.SOURCES.glob("base/*.c"))
+    assert link(*base).stderr == ""
+    assert "schedule" in link(tmp_path / "upward.c").stderr

@@ -293,7 +293,7 @@ def test_without_namespaces_the_message_names_the_setting_and_no_process_is_sign
 
 
 def test_kill_is_aimed_only_at_the_engines_own_child_and_at_a_template_or_its_copies():
-    source = "".join(path.read_text() for path in sorted(SOURCES.glob("*.c")))
+    source = "".join(path.read_text() for path in sorted(SOURCES.rglob("*.c")))
     assert re.findall(r"\b(?:kill|killpg|tgkill|syscall\(SYS_t?g?kill)\b[(,][^;)]*\)", source) == [
         "kill(child, SIGTERM)",
         "kill(t->tid, SIGSTOP)",  # These four are made inside the PID namespace of a template.

@@ -11,7 +11,7 @@ from seatrial.text.container_advice import ADVICE, is_in_container
 
 # For the pipe, the engine must also follow a fork and borrow a descriptor.
 COMMAND: Final = ("/bin/sh", "-c", "echo line | read line")
-NOT_PREPARED: Final = 125  # The first process exits with this status if it cannot configure itself (native/launch.c).
+NOT_PREPARED: Final = 125  # The first process exits so if it cannot configure itself (native/sandbox/launch.c).
 
 
 @cache

@@ -29,12 +29,13 @@ SOURCES: Final = Path(__file__).with_name("native")
 PREBUILT: Final = Path(__file__).with_name("prebuilt")  # Only a wheel has this directory (hatch_build.py).
 ARCHITECTURES: Final = {"x86_64": "x86_64", "aarch64": "arm64"}  # The files in native/arch for each machine.
 BUILD_TIMEOUT_S: Final = 300
+COMMON_FLAGS: Final = ("-std=gnu11", "-pipe", "-fsigned-char", "-Wall", "-Wextra", f"-I{SOURCES}")
 FLAGS: Final = ("-O1",)  # The engine spends its time in the kernel, so -O2 would only take longer to compile.
 # These parts run inside the sandbox, so they are compiled without the flags that a caller adds.
 PART_FLAGS: Final = ("-O2", "-nostdlib", "-fno-stack-protector", "-Wl,--build-id=none")
 SHARED: Final = ("-fPIC", "-shared")
 PARTS: Final = {
-    "vdso": (*SHARED, f"-T{SOURCES}/vdso.lds", "-Wl,--hash-style=both,-soname=linux-vdso.so.1"),
+    "vdso": (*SHARED, f"-T{SOURCES}/guest/vdso.lds", "-Wl,--hash-style=both,-soname=linux-vdso.so.1"),
     "preload": SHARED,
     "subreaper": ("-static", "-ffreestanding", "-fno-builtin"),
 }
@@ -48,7 +49,7 @@ def short_digest(content: bytes) -> str:
 @cache
 def source_digest() -> str:
     files = sorted(path for path in SOURCES.rglob("*") if path.is_file())
-    return short_digest(b"".join(path.name.encode() + b"\0" + path.read_bytes() for path in files))
+    return short_digest(b"".join(bytes(path.relative_to(SOURCES)) + b"\0" + path.read_bytes() for path in files))
 
 
 def require_platform() -> None:
@@ -102,21 +103,22 @@ def compile_engine(compiler: str, scratch: Path, flags: Sequence[str] = FLAGS) -
     """Compile the engine in the directory `scratch`, for the architecture that the compiler targets."""
 
     def run(*arguments: str | Path) -> str:
-        command = [compiler, "-std=gnu11", "-pipe", "-fsigned-char", "-Wall", "-Wextra", *map(str, arguments)]
+        command = [compiler, *COMMON_FLAGS, *map(str, arguments)]
         done = subprocess.run(command, cwd=scratch, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S)
         if done.returncode != 0:
             raise CannotRunHere(f"{compiler} failed: {done.stderr.strip()[-4000:]}")
         return done.stdout
 
-    macros = run("-E", "-dM", SOURCES / "engine.h")
+    macros = run("-E", "-dM", SOURCES / "base" / "base.h")
     architecture = next(files for machine, files in ARCHITECTURES.items() if f"#define __{machine}__ " in macros)
     calls = sorted(set(re.findall(r"#define __NR_(\w+) ", macros)) - NOT_CALLS)
     (scratch / "call_names.inc").write_text("".join(f'[__NR_{name}] = "{name}",\n' for name in calls))
     for name, more in PARTS.items():
         versions = [SOURCES / "arch" / f"{architecture}.lds"] if name == "vdso" else []
-        run(*PART_FLAGS, *more, "-o", f"{name}.bin", SOURCES / f"{name}.c", *versions)
-    sources = sorted(path for path in SOURCES.glob("*.c") if path.stem not in PARTS)
+        run(*PART_FLAGS, *more, "-o", f"{name}.bin", SOURCES / "guest" / f"{name}.c", *versions)
+    sources = sorted(path for path in SOURCES.rglob("*.c") if path.parent.name not in ("arch", "guest"))
     sources += sorted(SOURCES.glob(f"arch/{architecture}*.c"))
+    assert len({source.stem for source in sources}) == len(sources), "the object files share one directory"
     with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
         list(pool.map(partial(run, *flags, "-I.", "-c"), sources))
     # A static engine also runs on hosts with another C library, to which a bundle may take it.

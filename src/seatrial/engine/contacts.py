@@ -1,4 +1,4 @@
-"""Decides which of the addresses that a command could not reach (`native/contacts.c`) it would reach natively."""
+"""Decides which of a command's unreachable addresses (`native/network/contacts.c`) it would reach natively."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Final
 from seatrial.engine.execution import Contact
 
 BOUND_STATES: Final = {"tcp": "0A", "udp": "07"}  # as in /proc/net
-OWN_ADDRESS: Final = "10.213.0.2"  # as in native/command.h
+OWN_ADDRESS: Final = "10.213.0.2"  # as in native/network/network.h
 # The C library asks these caches for users and hosts, and reads the files itself if they are missing.
 OPTIONAL_SOCKETS: Final = ("/var/run/nscd/", "/run/nscd/", "/run/systemd/userdb/")
 

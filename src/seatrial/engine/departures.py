@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Departures:
-    """System calls, with their options or flags, as `native/departures.c` names them.
+    """System calls, with their options or flags, as `native/calls/departures.c` names them.
 
     Attributes:
         refused: Those that Linux would have carried out.

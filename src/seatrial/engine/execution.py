@@ -53,7 +53,7 @@ class Settings:
         template: The process ID of an engine with a template, a copy of which runs in place of the command.
         spin_s: The CPU time after which a thread that makes no system call ends the run.
         restless_calls: If set, the number of calls after which a node that neither waits nor moves data ends the run.
-        lag_s: If set, the run ends when it is this far behind its virtual time, as `native/pace.c` measures that.
+        lag_s: If set, the run ends when it is this far behind its virtual time, by `native/threads/pace.c`.
         directory: If set, the command is a user's own, and starts there. The remaining settings apply only then, and
             `command` fills them in.
         program: The file to execute, if that is not the first argument.
@@ -63,7 +63,7 @@ class Settings:
         known_hashes: The `Execution.hashed` of earlier runs.
         holds: Each is the result of `schedules.Hold.encode`.
         surveys: The blocks whose visits are counted, as a `schedules.Survey`.
-        work_max_ns: The work after which the run is stopped, as `native/pace.c` counts that.
+        work_max_ns: The work after which the run is stopped, as `native/threads/pace.c` counts that.
         polling_max_ns: The CPU time after which a thread that makes no system call during a hold ends the run.
         spin_places: The blocks at which a thread sleeps if it passes them often (see `polling`).
         finds_spins: Whether a long turn ends the run, so that it can be repeated with a further such block.

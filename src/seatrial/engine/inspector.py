@@ -1,4 +1,4 @@
-"""Examines the nodes' processes while the engine is stopped. `native/inspector.c` describes the protocol."""
+"""Examines the nodes' processes while the engine is stopped. `native/inspection/inspector.c` describes the protocol."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Chooses the directories that a command can write to. `native/layers.c` mounts an overlay on each."""
+"""Chooses the directories that a command can write to. `native/sandbox/layers.c` mounts an overlay on each."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The loops without progress that the engine has seen (`native/loops.c`)."""
+"""The loops without progress that the engine has seen (`native/threads/loops.c`)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads the engine's capture of the network, and writes it as text. `native/capture.c` describes the format."""
+"""Reads the engine's capture of the network, and writes it as text. `native/inspection/capture.c` has the format."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
 """Lets a command go on although one of its threads loops without a system call until another thread acts.
 
-`native/spin.c` lets time pass for a thread whose state repeats. A loop that counts its rounds, or does some work in
+`native/threads/spin.c` lets time pass for a thread whose state repeats. A loop that counts its rounds, or works in
 each, cannot be interrupted at a point that a replay would find again. So a long turn ends the run, which is repeated:
 
-1. with a *spin place*, a block of the loop at which the thread sleeps after a few rounds (`native/spin_places.c`);
+1. with a *spin place*, a block at which the thread sleeps after a few rounds (`native/holds/spin_places.c`);
 2. if that does not help and a thread was held, without that hold, which is the same as to release it at once;
 3. otherwise as it was, because the thread is probably computing.
 
@@ -21,7 +21,7 @@ from seatrial.engine.coverage import Block
 from seatrial.engine.execution import Execution
 from seatrial.engine.schedules import Hold
 
-LONG_TURN_NS: Final = 200_000_000  # of CPU time, as in `native/spin.c`
+LONG_TURN_NS: Final = 200_000_000  # of CPU time, as in `native/threads/spin.c`
 POLLING_FACTOR: Final = 4  # A turn polls for a hold if it computes this many times as much as the run does without it.
 TRIAL_FACTOR: Final = 4  # The first trial of a spin place may work this many times as much as the run that proposed it.
 SPIN_PLACES_MAX: Final = 4

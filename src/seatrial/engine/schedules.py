@@ -1,4 +1,4 @@
-"""The schedules of a command, and the choice of their holds. `native/planned_holds.c` carries them out.
+"""The schedules of a command, and the choice of their holds. `native/holds/planned_holds.c` carries them out.
 
 In a short test, most blocks run only once, so a hold cannot wait to learn which ones recur. As in PCT (probabilistic
 concurrency testing), the holds are drawn before the run, from the places that earlier runs of the test have reached.

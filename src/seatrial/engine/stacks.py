@@ -1,4 +1,4 @@
-"""Turns the call stacks that the engine reports (`native/stacks.c`) into the places of hangs and crashes.
+"""Turns the call stacks that the engine reports (`native/inspection/stacks.c`) into the places of hangs and crashes.
 
 Invariant: the threads that are blamed for a hang do not depend on how many others are idle, or are queued behind them.
 """

@@ -1,7 +1,7 @@
 """Chooses the files and directories of which a command's sandbox shows a copy, its stand-in, that the user owns.
 
 An overlay copies a file and its parents when the file is written. Linux refuses that with EOVERFLOW if their owner or
-group is not in the sandbox, which has only the user's ID and primary group. `native/layers.c` puts the stand-ins above
+group is not in the sandbox, which has only the user's ID and primary group. `native/sandbox/layers.c` puts them above
 the host's files. They have the same content and times, so nothing else about a run changes.
 """
 

@@ -1,4 +1,4 @@
-"""Runs a command as a copy of a template, which has already imported its modules (`native/template.c`).
+"""Runs a command as a copy of a template, which has already imported its modules (`native/sandbox/template.c`).
 
 Invariant: a template does not depend on the seed or the trial. A run is the same whether its template is new or kept.
 """

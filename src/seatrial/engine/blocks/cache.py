@@ -1,4 +1,4 @@
-"""Keeps the tables of blocks in the cache, and writes each when the engine first needs it (`native/block_tables.c`)."""
+"""Caches the tables of blocks, and writes each when the engine first needs it (`native/holds/block_tables.c`)."""
 
 from __future__ import annotations
 

@@ -87,7 +87,7 @@ class SourceCoverage:
 
 
 def hash_of(content: bytes) -> str:
-    """Return the hash by which `native/block_tables.c` identifies a file."""
+    """Return the hash by which `native/holds/block_tables.c` identifies a file."""
     value = 0
     padded = content + bytes(-len(content) % 8)  # to a whole number of 64-bit words
     # The constants only mix the bits, and must equal those of the engine.

@@ -1,4 +1,4 @@
-"""Chooses the places of a program's breakpoints, and encodes them as the table that `native/blocks.h` describes."""
+"""Chooses the places of a program's breakpoints, and encodes the table that `native/holds/holds.h` describes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The traits that a table records for each block. `native/blocks.h` has the same numbers."""
+"""The traits that a table records for each block. `native/holds/holds.h` has the same numbers."""
 
 from enum import IntFlag
 

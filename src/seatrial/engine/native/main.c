@@ -1,6 +1,15 @@
-/* The command line. execution.py is its only caller, and describes the options. */
-#include "command.h"
-#include "template.h"
+/* The engine runs a tree of unmodified Linux processes so that one seed always gives the same execution.
+ *
+ * 1. At most one traced thread runs at a time. All others are in a ptrace stop.
+ * 2. Real time can end a run, but it never changes one.
+ * 3. The engine signals only processes that it started. It is the first process of a PID namespace, so the kernel ends
+ *    the others however the engine exits.
+ *
+ * This file reads the command line. execution.py is its only caller, and describes the options.
+ */
+#include "holds/holds.h"
+#include "inspection/inspection.h"
+#include "sandbox/sandbox.h"
 
 #include <getopt.h>
 #include <sys/prctl.h>
@@ -185,9 +194,16 @@ static void stay_on_one_core(void) {
     }
 }
 
+static void end_failed_run(void) {
+    finish("failed", 0);
+}
+
 int main(int argc, char **argv) {
     parse(argc, argv);
-    open_report();
+    open_report(options.report, end_failed_run);
+    open_call_log();
+    open_capture();
+    open_flow();
     seed_streams(options.seed);
     if (!options.is_unscheduled) stay_on_one_core();
     enter_sandbox();

@@ -2,7 +2,7 @@
  *
  * The encodings are those of chapter C4, "A64 Instruction Set Encoding", in Arm's Architecture Reference Manual.
  */
-#include "../engine.h"
+#include "threads/threads.h"
 
 #include <elf.h>
 

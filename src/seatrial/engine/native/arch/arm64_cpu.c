@@ -2,9 +2,10 @@
  *
  * Programs learn of optional instructions from the auxiliary vector, so omitting one there hides it. From Linux 6.12
  * on, a read of the counter raises SIGSEGV and the engine answers it. A node's program also has a breakpoint in place
- * of each such read (blocks.h), which works on any kernel.
+ * of each such read (holds/blocks.c), which works on any kernel.
  */
-#include "../engine.h"
+#include "calls/calls.h"
+#include "sandbox/sandbox.h"
 
 #include <sys/auxv.h>
 #include <sys/prctl.h>

@@ -1,5 +1,5 @@
 /* The registers, instructions and debug registers of x86-64. See arch.h. */
-#include "../engine.h"
+#include "threads/threads.h"
 
 #define CODE_SEGMENT_64 0x33
 #define PUSHF 0x9c

@@ -1,6 +1,7 @@
 /* The instructions that would reveal the host. Each is disabled, so it raises SIGSEGV and the engine answers it.
- * Where the CPU cannot disable one, a node's program has a breakpoint in its place (blocks.h). */
-#include "../engine.h"
+ * Where the CPU cannot disable one, a node's program has a breakpoint in its place (holds/blocks.c). */
+#include "calls/calls.h"
+#include "sandbox/sandbox.h"
 
 #include <asm/prctl.h>
 #include <cpuid.h>

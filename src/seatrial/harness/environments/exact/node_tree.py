@@ -1,4 +1,4 @@
-"""Starts a node below `engine/native/subreaper.c`, and asks the engine for its processes.
+"""Starts a node below `engine/native/guest/subreaper.c`, and asks the engine for its processes.
 
 A fork of the harness, and a look at /proc, each cost more under the engine than many requests do.
 """

@@ -15,7 +15,7 @@ from seatrial.engine.control import Request, control
 from seatrial.harness.environments.local.persistence import PAGE, File, Operation, pages_of
 from seatrial.harness.environments.local.unsynced import UnsyncedFile, writable
 
-# These three are defined in `engine/native/power.c`.
+# These three are defined in `engine/native/files/power.c`.
 LAST_SYNC: Final = struct.Struct("Q")
 HEADER: Final = struct.Struct("7Q")
 Kind = IntEnum("Kind", "WRITE DURABLE_WRITE TRUNCATION", start=0)

@@ -1,4 +1,4 @@
-"""Turns the loops that the engine has seen (`engine/native/loops.c`) into anomalies.
+"""Turns the loops that the engine has seen (`engine/native/threads/loops.c`) into anomalies.
 
 Invariant: only a loop that provably makes no progress counts. A program that computes changes its state, and one that
 waits for a fault to end stops looping afterwards.

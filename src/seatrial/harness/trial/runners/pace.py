@@ -1,6 +1,6 @@
 """Says whether a run shows that the engine does not suit its system, and measures the CPU time of runs.
 
-The engine itself measures the pace of a run (`engine/native/pace.c`).
+The engine itself measures the pace of a run (`engine/native/threads/pace.c`).
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ ALL_FILES: Final = 0
 
 
 class Kind(IntEnum):
-    """The kinds of event, as `engine/native/flow.c` numbers them."""
+    """The kinds of event, as `engine/native/inspection/flow.c` numbers them."""
 
     SEND = 0
     RECEIVE = 1

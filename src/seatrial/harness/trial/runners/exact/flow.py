@@ -1,4 +1,4 @@
-"""Reads the records of `engine/native/flow.c`: what the nodes sent, received and stored."""
+"""Reads the records of `engine/native/inspection/flow.c`: what the nodes sent, received and stored."""
 
 from __future__ import annotations
 
