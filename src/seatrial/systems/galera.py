@@ -207,6 +207,7 @@ class Galera(Driver):
     failover_time = 3
     leaderless = True
     restart_after_disk_errors = True
+    search_workloads = ("kv", "set")  # Rounds and some items of the checklist require registers.
     maintenance = ("flush-tables",)
     tunables = {"wsrep_slave_threads": (None, 4)}
     unprivileged = True

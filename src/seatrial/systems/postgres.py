@@ -231,6 +231,7 @@ class Postgres(Driver):
     majority_serves = False  # Node 1 is always the primary.
     unprivileged = True
     rolls_back = True  # After the crash of a backend, a standby replays its log again.
+    search_workloads = ("kv", "set")  # Rounds and some items of the checklist require registers.
     maintenance = ("checkpoint",)
     tunables = {"max_wal_size": (None, "2MB")}
 
