@@ -121,13 +121,13 @@ def _run_test(item: pytest.Function, running: Running) -> None:
     if not is_given(item):  # Each example's cluster was checked when it stopped.
         executor.cluster.node_checks.demand_at_end()
     checks = executor.cluster.node_checks
-    for problem in (*checks.dead_threads, *checks.edition_warnings.values()):
+    for problem in (*checks.dead_threads, *checks.warnings.values()):
         _report_warning(item, printable_line(problem.describe()))
     for omission in checks.omissions():
         _report_warning(item, printable_line(omission.text))
     for text in checks.take_unmatched_filters():
         _report_warning(item, printable_line(text))
-    checks.edition_warnings.clear()
+    checks.warnings.clear()
     checks.live_records.clear()
 
 

@@ -39,7 +39,7 @@ class NodeChecks:
     Attributes:
         expected: The nodes whose exits the test has announced.
         dead_threads: The threads that have died in the nodes. As in a single run, they fail nothing.
-        edition_warnings: What would have failed a check under a later edition than the system's.
+        warnings: The observations that may be bugs, but fail no check.
         live_records: The record of each traffic of the test.
         have_failed: Whether a check has failed in a way that would also fail every later test on this cluster.
     """
@@ -48,7 +48,7 @@ class NodeChecks:
         """`cluster` records what the test does, and `inner` is the cluster that it wraps."""
         self.expected: set[int] = set()
         self.dead_threads: list[Problem] = []
-        self.edition_warnings: dict[Signature, Problem] = {}
+        self.warnings: dict[Signature, Problem] = {}
         self.live_records: list[Collected] = []
         self.have_failed = False
         self._cluster = cluster
@@ -142,7 +142,7 @@ class NodeChecks:
             record = replace(record, exits=inner.crashes(), observed=replace(record.observed, nodes=inner.nodes))
         result = judge_live(record, checks, inner.run if isinstance(inner, ProcessCluster) else None)
         self.dead_threads = [one for one in result.problems.values() if one.signature.anomaly == THREAD_DIED]
-        self.edition_warnings |= {warning.signature: warning for warning in result.warnings}
+        self.warnings |= {warning.signature: warning for warning in result.warnings}
         return result.verdicts
 
     def _failures(self, expected: Expectations) -> list[Verdict]:

@@ -18,7 +18,3 @@ def file_warnings_of(driver: Driver) -> list[str]:
 def announce_notices(driver: Driver) -> None:
     for notice in file_warnings_of(driver):
         print(printable_line(f"warning: {notice}"), file=sys.stderr, flush=True)
-
-
-def lacks_newest_edition(driver: Driver) -> bool:
-    return False

@@ -157,9 +157,9 @@ class Traffics:
     def take_warnings(self, since_ns: int) -> list[str]:
         """Return the warnings on the nodes, and on the faults since a time."""
         checks = self._cluster.node_checks
-        warnings = [problem.describe() for problem in (*checks.dead_threads, *checks.edition_warnings.values())]
+        warnings = [problem.describe() for problem in (*checks.dead_threads, *checks.warnings.values())]
         warnings += [omission.text for omission in checks.omissions()]
-        checks.edition_warnings.clear()
+        checks.warnings.clear()
         if all(other.ended_ns is not None for other in self.by_id.values()):
             checks.live_records.clear()
         during = [event for event in self._cluster.records.faults if event.time_ns >= since_ns]
