@@ -87,7 +87,7 @@ def test_a_run_without_digests_is_not_called_unchanged(run):
 def test_an_upgrade_of_seatrial_is_no_change_and_a_long_list_is_cut(tmp_path):
     run = RunDirectory(tmp_path)
     Trial().save(run.trial)
-    (tmp_path / "seatrial").mkdir()
+    (tmp_path / "seatrial/harness").mkdir(parents=True)
     files = [tmp_path / name for name in ("env.pyc", "seatrial/harness/cluster", "seatrial/env.py", *"abcdef")]
     for file in files:
         file.touch()

@@ -169,7 +169,7 @@ def test_a_fix_that_makes_another_finding_frequent_is_not_fixed(measured, tmp_pa
 
 
 @pytest.mark.slow
-def test_a_rate_of_release_0_9_is_measured_again_if_it_may_include_a_similar_finding(tmp_path):
+def test_a_rate_without_outcomes_is_measured_again_if_it_may_include_a_similar_finding(tmp_path):
     """The user has fixed only the frequent finding. Ten passes would hide the rare one."""
     host = Host(every(15, LOST), old=lambda trial, kinds: [LOST if trial.seed % 15 == 0 else STALE])
     subject = stored(tmp_path, scope_among([STALE]), Reproduction(4, 4), kinds=())
@@ -325,3 +325,17 @@ def test_a_script_gets_the_holds_of_the_release_that_found_it(recorded, holds, t
     counts = dict.fromkeys(("origin_ns", "elapsed_ns", "calls"), 0)
     Recording(subject="", launch=launch, digest="", checkpoints=[], inputs={}, **counts).save(tmp_path / RECORDING)
     assert [subject.trial.holds for subject in subjects_in(tmp_path, None, {}, None)] == [holds]
+
+
+@pytest.mark.parametrize("renamed", [Signature("add-member-failed"), structs.replace(LOST, place="append"), CRASH])
+def test_a_script_that_fails_under_another_signature_still_fails(renamed, tmp_path):
+    subject = stored(tmp_path, scope_among(), Reproduction(4, 4))
+    (verified,) = Host(lambda trial, kinds: [renamed], old=lambda trial, kinds: [renamed]).verify(subject)
+    assert (verified.evidence.answer, verified.evidence.problem.signature) == ("still fails", renamed)
+
+
+@pytest.mark.parametrize(("differences", "answer"), [((), "FIXED"), (["it had other operations"], "CANNOT TELL")])
+def test_passes_of_a_trial_that_differs_from_the_stored_one_show_no_fix(differences, answer, tmp_path):
+    subject = replace(stored(tmp_path, scope_among(), Reproduction(4, 4)), differences=differences)
+    screen = Host(lambda trial, kinds: []).screen(subject)
+    assert answer in screen and all(text in screen for text in differences)

@@ -141,7 +141,7 @@ def test_a_plan_is_split_only_where_no_fault_is_active(starts, episodes):
 @pytest.mark.slow
 @pytest.mark.full
 def test_the_built_in_server_passes_episodes_in_the_simulator(tmp_path):
-    words = "run --env sim --workload kv --faults kill,isolate:leader --planner 2 --duration 30s --seed 1"
+    words = "run --env sim --workload kv --faults kill,isolate:leader --duration 30s --seed 1"
     assert run_arguments([*words.split(), "--rate", "30", "--out", str(tmp_path)]) == 0
     events = RunDirectory(tmp_path).load_faults()
     assert any("became the leader" in str(event.evidence) for event in events)

@@ -114,24 +114,6 @@ def test_a_malformed_status_is_no_response(result):
         status_of(Reporting(options={"statuses": [result]}))
 
 
-def test_a_driver_may_use_names_that_were_free_in_earlier_releases():
-    class Older(Reporting):
-        def name(self, node):
-            return f"n{node.id}"
-
-        def command(self, node):
-            return ["store", self.name(node)]
-
-        def start(self, node):
-            return self.command(node)
-
-        async def leader(self, node):
-            return 2
-
-    driver = system_named(Older, None, {})
-    assert (driver.name, command_of(driver, place(1)).argv, status_of(driver).leader) == ("older", ("store", "n1"), 2)
-
-
 def test_a_fault_that_the_driver_cannot_perform_is_rejected_before_the_run():
     assert "does not implement remove_member and add_member" in driver_lacks(Reporting(), "membership")
     with pytest.raises(BadTrial, match="does not implement transfer_leadership"):

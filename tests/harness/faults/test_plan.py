@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import json
 import tomllib
-from collections import Counter
-from itertools import pairwise
+from collections.abc import Sequence
 from typing import Any
 
 import pytest
-from hypothesis import example, given
+from hypothesis import given
 from hypothesis import strategies as st
 
+from seatrial.env import Rng
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults import registry
+from seatrial.harness.faults.episodes import Setting
 from seatrial.harness.faults.plan import (
-    RAPID,
     SECOND_US,
     STEADY,
     Choice,
@@ -23,13 +23,13 @@ from seatrial.harness.faults.plan import (
     PlannedFault,
     every_kind,
     parse_kinds,
+    plan_one,
 )
+from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.faults.registry import FAULTS
-from seatrial.harness.faults.released.sequential import QUICKEST, generate, pace_of
 from seatrial.harness.faults.targets import AFTER_ANOTHER_FAULT, NEED_LEADER, Target
 
 REAL = {"links", "messages"}  # what a cluster of processes of our own server has
-DEMO = parse_kinds("partition,kill,pause")
 seeds = st.integers(0, 2**32)
 targets = st.none() | st.sampled_from(
     [target for target in Target if target not in (Target.TRIGGER, *AFTER_ANOTHER_FAULT)]
@@ -37,87 +37,35 @@ targets = st.none() | st.sampled_from(
 choices = st.lists(st.builds(Choice, st.sampled_from(sorted(FAULTS)), targets), max_size=6)
 
 
-@pytest.mark.full
-@given(choices, st.integers(4, 7), st.integers(0, 60), seeds)
-def test_a_plan_is_decided_by_its_seed_and_survives_json(
-    choices: list[Choice], nodes: int, seconds: int, seed: int
-) -> None:
-    plan = generate(choices, nodes=nodes, duration_us=seconds * SECOND_US, seed=seed)
-    assert plan == generate(choices, nodes=nodes, duration_us=seconds * SECOND_US, seed=seed)
+def generate(
+    choices: Sequence[Choice], *, nodes: int, duration_us: int, seed: int, tells_leader: bool = True
+) -> FaultPlan:
+    setting = Setting(nodes=nodes, duration_range_us=(200_000, 3 * SECOND_US), tells_leader=tells_leader)
+    return generate_episodes(choices, setting, duration_us=duration_us, seed=seed)
+
+
+def one_of(choice: Choice, seed: int, *, tells_leader: bool = True) -> PlannedFault:
+    return plan_one(choice, 0, STEADY, Rng(seed), tells_leader)
+
+
+@given(choices, seeds)
+def test_a_planned_fault_is_decided_by_its_seed_and_survives_json(choices: list[Choice], seed: int) -> None:
+    plan = FaultPlan(tuple(one_of(choice, seed) for choice in choices))
+    assert plan.faults == tuple(one_of(choice, seed) for choice in choices)
     assert FaultPlan.from_data(json.loads(json.dumps(plan.to_data()))) == plan
 
 
-@given(choices, st.integers(4, 7), st.integers(0, 60), seeds)
-def test_faults_follow_each_other_and_end_before_the_run(
-    choices: list[Choice], nodes: int, seconds: int, seed: int
-) -> None:
-    plan = generate(choices, nodes=nodes, duration_us=seconds * SECOND_US, seed=seed)
-    for before, after in pairwise(plan.faults):
-        if not registry.by_name(before.kind).takes_out and registry.by_name(after.kind).kills_only:
-            continue  # it strikes meanwhile
-        assert after.at_us >= before.at_us + before.duration_us + QUICKEST * RAPID.calm_us[0] // 100
-    assert all(fault.at_us + fault.duration_us <= seconds * SECOND_US for fault in plan.faults)
-    assert {fault.kind for fault in plan.faults} <= {choice.kind for choice in choices}
+@given(st.sampled_from([kind for kind, rule in FAULTS.items() if not rule.over_budget]), seeds)
+def test_only_what_was_asked_for_by_name_may_exceed_the_budget(kind: str, seed: int) -> None:
+    fault = one_of(Choice(kind), seed)
+    assert not fault.over_budget
+    assert fault.target not in {Target.ALL, Target.MAJORITY, Target.FOLLOWERS} or not FAULTS[kind].takes_out
 
 
-@given(seeds)
-def test_the_demo_has_three_of_each_of_its_faults_in_thirty_seconds(seed: int) -> None:
-    plan = generate(DEMO, nodes=3, duration_us=30 * SECOND_US, seed=seed)
-    counts = Counter(fault.kind for fault in plan.faults)
-    assert min(counts[kind] for kind in ("partition", "kill", "pause")) >= 3
-    assert max(counts.values()) - min(counts.values()) <= 1
-
-
-@pytest.mark.full
-@given(seeds, st.integers(0, 60), st.booleans())
-@example(7498647, 0, True)
-def test_every_fault_that_three_nodes_can_suffer_has_its_place(seed: int, more_s: int, machines: bool) -> None:
-    """In thirty seconds, which is how long a trial takes that nobody gives a duration."""
-    kinds = every_kind(nodes=3, has={*REAL, *NEEDS, "clients"} if machines else REAL)
-    plan = generate(parse_kinds(",".join(kinds)), nodes=3, duration_us=(30 + more_s) * SECOND_US, seed=seed)
-    assert {fault.kind for fault in plan.faults} == set(kinds)
-    short = {fault.kind for fault in plan.faults if fault.duration_us < QUICKEST * STEADY.on_us[0] // 100}
-    assert short <= {kind for kind, fault in FAULTS.items() if fault.kills_only or fault.duration_range_us}
-
-
-@given(seeds)
-def test_crashes_alone_come_about_one_a_second(seed: int) -> None:
-    plan = generate(parse_kinds("kill"), nodes=3, duration_us=60 * SECOND_US, seed=seed)
-    assert 48 <= len(plan.faults) <= 72
-    assert all(200_000 <= fault.duration_us <= 500_000 for fault in plan.faults)
-
-
-@given(seeds, st.sampled_from(["delay-call", "latency", "clock-skew"]))
-def test_while_a_node_is_slow_or_has_a_wrong_clock_one_crashes(seed: int, kind: str) -> None:
-    plan = generate(parse_kinds(f"{kind},pause,kill"), nodes=3, duration_us=30 * SECOND_US, seed=seed)
-    held = [fault for fault in plan.faults if fault.kind == kind]
-    assert held
-    for fault in held:
-        meanwhile = [each for each in plan.faults if 0 < each.at_us - fault.at_us <= fault.duration_us]
-        assert [each.kind for each in meanwhile] == ["kill"]
-
-
-def test_the_pace_is_rapid_only_where_all_there_is_are_crashes() -> None:
-    assert pace_of(parse_kinds("kill,kill-all")) == RAPID
-    assert pace_of(parse_kinds("kill,pause")) == STEADY
-
-
-@pytest.mark.full
-@given(seeds)
-def test_only_what_was_asked_for_by_name_may_exceed_the_budget(seed: int) -> None:
-    ordinary = [Choice(kind) for kind, rule in FAULTS.items() if not rule.over_budget]
-    plan = generate(ordinary, nodes=5, duration_us=60 * SECOND_US, seed=seed)
-    for fault in plan.faults:
-        takes_out = registry.by_name(fault.kind).takes_out
-        assert not fault.over_budget
-        assert fault.target not in {Target.ALL, Target.MAJORITY, Target.FOLLOWERS} or not takes_out
-
-
-def test_a_target_that_leaves_no_majority_may_be_asked_for() -> None:
-    (fault, *_) = generate(parse_kinds("kill:followers"), nodes=3, duration_us=5 * SECOND_US, seed=1).faults
-    assert (fault.target, fault.over_budget) == (Target.FOLLOWERS, True)
-    (fault, *_) = generate(parse_kinds("kill:leader"), nodes=3, duration_us=5 * SECOND_US, seed=1).faults
-    assert (fault.target, fault.over_budget) == (Target.LEADER, False)
+@pytest.mark.parametrize(("target", "over_budget"), [(Target.FOLLOWERS, True), (Target.LEADER, False)])
+def test_a_target_that_leaves_no_majority_may_be_asked_for(target: Target, over_budget: bool) -> None:
+    fault = one_of(Choice("kill", target), 1)
+    assert (fault.target, fault.over_budget) == (target, over_budget)
 
 
 def test_a_kind_that_needs_more_nodes_is_refused() -> None:
@@ -205,11 +153,10 @@ def test_a_plan_without_a_required_key_is_refused() -> None:
 
 @given(st.sampled_from(sorted(FAULTS)), seeds)
 def test_every_planned_fault_can_be_built_with_its_settings(kind: str, seed: int) -> None:
-    plan = generate([Choice(kind)], nodes=5, duration_us=20 * SECOND_US, seed=seed)
-    for planned in plan.faults:
-        fault = planned.build()
-        assert fault.name == kind
-        assert all(getattr(fault, name) == value for name, value in planned.settings.items())
+    planned = one_of(Choice(kind), seed)
+    fault = planned.build()
+    assert fault.name == kind
+    assert all(getattr(fault, name) == value for name, value in planned.settings.items())
 
 
 def test_a_setting_that_a_fault_does_not_have_is_refused_with_those_it_has() -> None:

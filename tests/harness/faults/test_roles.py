@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from seatrial.env import Rng
+from seatrial.harness.faults.episodes import Setting
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import SECOND_US, FaultPlan, build_fault, parse_kinds
-from seatrial.harness.faults.released.sequential import generate
+from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.faults.single_requests import ERRORS, RequestError
 from seatrial.history import FaultEvent
 from seatrial.scenario import ScenarioCluster
@@ -15,7 +16,9 @@ from seatrial.server.kafka.groups.settings import GROUPS_TOPIC, GroupSettings, s
 
 
 def plan_of(faults: str) -> FaultPlan:
-    return generate(parse_kinds(faults), nodes=3, duration_us=3 * SECOND_US, seed=1)
+    return generate_episodes(
+        parse_kinds(faults), Setting(nodes=3, duration_range_us=(1000, SECOND_US)), duration_us=3 * SECOND_US, seed=1
+    )
 
 
 @pytest.mark.parametrize("role", ["coordinator:shop", "coordinator:a:b", "leader:orders/0"])

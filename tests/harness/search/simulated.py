@@ -56,18 +56,10 @@ class PlainSpace(Space):
         return structs.replace(trial, seed=seed, workloads=("kv",), environment=self.base.environment)
 
 
-class WithEdition(Driver):
-    edition = "0.7"
-
-
-class WithWholeChecklist(Driver):
-    edition = "0.9"
-
-
 class SimulatedPool:
     """Workers and their clock. A run takes 1 to 3 s unless it `hangs`, and `spoils` may replace its result."""
 
-    base, driver = BASE, WithEdition()
+    base, driver = BASE, Driver()
 
     def __init__(self, rule=sound, width=1, hangs=lambda job: False, spoils=lambda job, run: run):
         self.rule, self.width, self.hangs, self.spoils = rule, width, hangs, spoils

@@ -7,8 +7,6 @@ from pathlib import Path
 import pytest
 from tests.harness.search.simulated import (
     SimulatedPool,
-    WithEdition,
-    WithWholeChecklist,
     accepted_loss,
     loses_after_kill,
     ran_in,
@@ -18,14 +16,14 @@ from tests.harness.search.simulated import (
 from tests.harness.trial.shrinking.pretend import LOST
 
 from seatrial.checkers.problems import Signature
-from seatrial.harness.cluster.additions import limit_to_named
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.search.checklist.opening import SEED_STEP
 from seatrial.harness.search.findings.examination import examine
 from seatrial.harness.search.present.last_screen import last_screen
 from seatrial.harness.search.work.purposes import Drawn, Item, Study
 
 
-class WithStatus(WithEdition):
+class WithStatus(Driver):
     """No run waits until the first item has shown the leader."""
 
     tells_leader = True
@@ -59,17 +57,11 @@ def purposes_in(root):
     return [kind for kind, _ in groupby(type(ran.purpose) for ran in ran_in(root))]
 
 
-def pool_of(driver, rule=sound, *, item_s=5):
+def pool_of(rule=sound, *, item_s=5):
     """Return one worker, on which an item takes `item_s`, and any other run a second."""
     pool = SimulatedPool(rule)
-    pool.driver = driver
     pool.seconds_of = lambda job: item_s if job.seed >= SEED_STEP and job.examine is not examine else 1
     return pool
-
-
-def named():
-    limit_to_named(driver := WithWholeChecklist(), "etcd")
-    return driver
 
 
 def without_time(result):
@@ -78,53 +70,36 @@ def without_time(result):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("limit_s", [math.inf, 100])
-def test_with_edition_0_9_every_item_precedes_the_first_trial_and_the_findings(limit_s, tmp_path):
-    result = search_in(tmp_path / "a", pool_of(WithWholeChecklist(), loses_after_kill), budget_s=10, limit_s=limit_s)
+def test_every_item_precedes_the_first_trial_and_the_findings(limit_s, tmp_path):
+    result = search_in(tmp_path / "a", pool_of(loses_after_kill), budget_s=10, limit_s=limit_s)
     assert purposes_in(tmp_path / "a")[:4] == [Item, Drawn, Study, Drawn] and not without_time(result)
 
 
 @pytest.mark.slow
-def test_without_a_limit_no_account_ends_a_checklist_that_must_run_whole(tmp_path):
-    result = search_in(tmp_path / "a", pool_of(WithWholeChecklist(), item_s=200), budget_s=10)
+def test_without_a_limit_no_account_ends_the_checklist(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(item_s=200), budget_s=10)
     assert (result.validity, without_time(result)) == ("VALID", [])
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("driver", [WithEdition(), named()])
-def test_otherwise_the_first_trial_follows_a_quarter_and_the_other_items_precede_findings(driver, tmp_path):
-    pool = pool_of(driver, loses_after_kill, item_s=8)
-    search_in(tmp_path / "a", pool, budget_s=130, limit_s=130)
-    assert purposes_in(tmp_path / "a")[:4] == [Item, Drawn, Item, Study]
-    assert [type(ran.purpose) for ran in ran_in(tmp_path / "a")].index(Drawn) == 4
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("driver", "validity"),
-    [
-        (WithWholeChecklist(), "UNKNOWN"),
-        (named(), "VALID"),
-        (WithEdition(), "VALID"),
-    ],
-)
-def test_items_without_time_are_counted_and_prevent_valid_only_with_edition_0_9(driver, validity, tmp_path):
-    result = search_in(tmp_path / "a", pool_of(driver, item_s=10), budget_s=40, limit_s=40)
+def test_items_without_time_are_counted_and_prevent_valid(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(item_s=10), budget_s=40, limit_s=40)
     screen, limit_s = " ".join(last_screen("store", result).split()), result.sufficient_time_limit_s
-    assert result.validity == validity and screen.endswith(f"; {len(without_time(result))} items had no time")
+    assert result.validity == "UNKNOWN" and screen.endswith(f"; {len(without_time(result))} items had no time")
     assert f"use --time-limit {limit_s // 60}m" in screen
-    again = search_in(tmp_path / "b", pool_of(driver, item_s=10), budget_s=limit_s, limit_s=limit_s)
+    again = search_in(tmp_path / "b", pool_of(item_s=10), budget_s=limit_s, limit_s=limit_s)
     assert (again.validity, without_time(again), again.sufficient_time_limit_s) == ("VALID", [], 0)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("budget_s", "validity"), [(8, "UNKNOWN"), (2, "VALID")])
 def test_a_short_budget_excludes_the_checklist_but_a_short_limit_does_not(budget_s, validity, tmp_path):
-    assert search_in(tmp_path / "a", pool_of(WithWholeChecklist()), budget_s=budget_s, limit_s=8).validity == validity
+    assert search_in(tmp_path / "a", pool_of(), budget_s=budget_s, limit_s=8).validity == validity
 
 
 @pytest.mark.slow
 def test_a_finding_that_got_no_time_keeps_the_script_of_its_item(tmp_path):
-    result = search_in(tmp_path / "a", pool_of(WithWholeChecklist(), loses_after_kill), budget_s=20, limit_s=20)
+    result = search_in(tmp_path / "a", pool_of(loses_after_kill), budget_s=20, limit_s=20)
     (finding,) = result.findings
     assert result.validity == "INVALID" and purposes_in(tmp_path / "a") == [Item] and min(finding.seeds) > SEED_STEP
     assert "use --time-limit" in last_screen("store", result) and Path(finding.run_directory).is_dir()
@@ -132,7 +107,7 @@ def test_a_finding_that_got_no_time_keeps_the_script_of_its_item(tmp_path):
 
 @pytest.mark.slow
 def test_failing_fast_does_not_wait_for_the_checklist(tmp_path):
-    result = search_in(tmp_path / "a", pool_of(WithWholeChecklist(), loses_after_kill), budget_s=60, fails_fast=True)
+    result = search_in(tmp_path / "a", pool_of(loses_after_kill), budget_s=60, fails_fast=True)
     assert purposes_in(tmp_path / "a") == [Item, Study] and result.trials == 2 and not without_time(result)
 
 
@@ -170,11 +145,9 @@ def test_failing_fast_awaits_the_control_that_tells_an_accepted_finding_from_the
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("driver", [WithEdition(), WithWholeChecklist()])
-def test_failing_fast_explains_a_stored_finding_that_recurs_during_the_first_item(driver, tmp_path):
+def test_failing_fast_explains_a_stored_finding_that_recurs_during_the_first_item(tmp_path):
     search_in(tmp_path / "first", SimulatedPool(loses_after_kill), runs=2)
     pool = SimulatedPool(loses_after_kill, width=4)
-    pool.driver = driver
     pool.seconds_of = lambda job: 100 if job.seed == 1_000_000 else 1
     options = {"budget_s": 10, "findings": tmp_path / "first/findings.toml", "fails_fast": True}
     (finding,) = search_in(tmp_path / "a", pool, **options).findings

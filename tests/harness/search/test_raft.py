@@ -138,14 +138,14 @@ def test_the_checklist_reads_the_receiver_of_a_snapshot(engine, tmp_path, has_mi
 @pytest.mark.slow
 @pytest.mark.full
 def test_followers_that_never_take_over_fail_the_checklist(engine, tmp_path):
-    """The status has no commit index, edition 0.8 assumes no majority, and only a node without a leader campaigns."""
+    """The status has no commit index, and only a node without a leader campaigns."""
     source, timeout = (RAFT / "raftkv.c").read_text(), "now >= election_at) campaign"
     assert timeout in source
     (tmp_path / "raftkv.c").write_text(source.replace(timeout, f"!leader && {timeout}"))
     subprocess.run([shutil.which("cc") or "gcc", "-o", "raftkv", "raftkv.c"], cwd=tmp_path, check=True)
     description = (RAFT / "raftkv.toml").read_text().replace("commit_index =", "#")
-    (system := tmp_path / "raftkv.toml").write_text(description.replace('edition = "0.9"', 'edition = "0.8"'))
+    (system := tmp_path / "raftkv.toml").write_text(description)
     space = Space.of({"system": str(system), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"})
     checklist = Checklist(one for one in planned_items(space, 1) if one.name == "leader-killed")
-    first, second = run_checklist(checklist, Facts(), space, tmp_path / "runs")
-    assert first.has_stalled and second.detail.startswith("majority-stalls")
+    (result,) = run_checklist(checklist, Facts(), space, tmp_path / "runs")
+    assert result.detail.startswith("majority-stalls")

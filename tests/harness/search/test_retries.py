@@ -8,6 +8,8 @@ from tests.harness.search.simulated import BASE, SimulatedPool, loses_after_kill
 
 from seatrial.checkers.problems import Signature
 from seatrial.harness.search.findings.stored_findings import encode_findings, load_findings
+from seatrial.harness.search.merging import journals_to_merge, merge
+from seatrial.harness.search.present.summary import format_summary
 from seatrial.harness.search.work.purposes import Retry
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 
@@ -44,16 +46,16 @@ def test_an_entry_without_a_baseline_is_not_called_fixed_until_it_has_recurred(e
     assert "failed with --env local" in retried(elsewhere, sound, tmp_path / "elsewhere").verified[0].doubt
 
 
-@pytest.mark.parametrize("is_of_release_0_9", [True, False])
-def test_an_entry_gets_the_holds_with_which_its_rate_was_measured(is_of_release_0_9, entry, tmp_path):
+@pytest.mark.parametrize("lacks_outcomes", [True, False])
+def test_an_entry_gets_the_holds_with_which_its_rate_was_measured(lacks_outcomes, entry, tmp_path):
     def loses_only_with_holds_at_all_times(trial, kinds):
         return loses_after_kill(trial, kinds) if trial.holds else []
 
-    if is_of_release_0_9:
+    if lacks_outcomes:
         entry = structs.replace(entry, reproduction=structs.replace(entry.reproduction, outcomes=UNSET))
     result = retried(entry, loses_only_with_holds_at_all_times, tmp_path / "later")
-    assert [finding.title for finding in result.findings] == [entry.title] * is_of_release_0_9
-    assert [one.answer for one in result.verified] == ["fixed"] * (not is_of_release_0_9)
+    assert [finding.title for finding in result.findings] == [entry.title] * lacks_outcomes
+    assert [one.answer for one in result.verified] == ["fixed"] * (not lacks_outcomes)
 
 
 def test_a_busy_host_gives_a_retry_under_the_engine_as_many_runs_as_an_idle_one(entry, tmp_path):
@@ -79,3 +81,43 @@ def test_an_entry_is_not_fixed_while_another_problem_may_stand_in_for_it(was_stu
     loss = search_in(tmp_path / "later", pool, runs=1, findings=tmp_path / "first/findings.toml").verified[0]
     assert (loss.title, loss.answer == "fixed") == ("lost-write after kill", is_fixed)
     assert "other runs still gave replica-stuck" in loss.evidence
+
+
+@pytest.mark.parametrize("accepted", ["", "known"])
+@pytest.mark.parametrize("renamed", [Signature("add-member-failed"), Signature("process-crashed", "panic", "append")])
+@pytest.mark.parametrize("is_rare", [False, True])
+def test_a_script_that_fails_under_another_signature_is_a_new_finding_and_no_fix(
+    accepted, renamed, is_rare, entry, tmp_path
+):
+    def rule(trial, kinds):
+        return [renamed] * ("kill" in kinds and (trial.seed == entry.trial["seed"] or not is_rare))
+
+    result = retried(structs.replace(entry, accepted=accepted), rule, tmp_path / "later")
+    (finding,), (verified,) = result.findings, result.verified
+    assert (result.validity, result.accepted, finding.anomaly, finding.is_new) == ("INVALID", [], renamed.anomaly, True)
+    assert verified.answer != "fixed" and renamed.anomaly in verified.doubt
+    assert f"the stored finding '{entry.title}'" in " ".join(format_summary("store", result).split())
+
+
+def test_accepting_the_other_signature_does_not_make_the_entry_fixed(entry, tmp_path):
+    def rule(trial, kinds):
+        return [Signature("add-member-failed")] * ("kill" in kinds and trial.seed == entry.trial["seed"])
+
+    retried(entry, rule, tmp_path / "renamed")
+    (file := tmp_path / "both.toml").write_text(
+        encode_findings(
+            [structs.replace(one, accepted="known") for one in load_findings(tmp_path / "renamed/findings.toml", BASE)]
+        )
+    )
+    pool = SimulatedPool(rule)
+    pool.seconds_of = lambda job: 0.1
+    result = search_in(tmp_path / "later", pool, runs=1, findings=file)
+    assert [(one.title, one.answer) for one in result.verified] == [(entry.title, "cannot tell")]
+
+
+def test_a_merge_does_not_call_an_entry_fixed_whose_script_has_failed_in_one_search(entry, tmp_path):
+    assert retried(entry, sound, tmp_path / "a").verified[0].answer == "fixed"
+    retried(entry, lambda trial, kinds: [Signature("add-member-failed")] * ("kill" in kinds), tmp_path / "b")
+    (tmp_path / "all").mkdir()
+    reports, _ = merge(journals_to_merge([tmp_path / "a", tmp_path / "b"]), tmp_path / "all")
+    assert reports.result("").verified[0].answer != "fixed"

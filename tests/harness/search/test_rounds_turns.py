@@ -10,7 +10,6 @@ from tests.harness.trial.shrinking.pretend import LOST
 
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Signature
-from seatrial.harness.cluster.additions import limit_to_named
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary
@@ -26,7 +25,6 @@ STUCK = Signature("replica-stuck")
 
 
 class WithLeader(Driver):
-    edition = "0.9"
     tells_leader = True
 
 
@@ -127,20 +125,12 @@ def test_rounds_replace_no_counted_trial_that_valid_still_needs(tmp_path):
     assert search_in(tmp_path / "a", PoolWithRounds(), runs=4, fixed={"faults"}, plans=plans).validity == "VALID"
 
 
-def named():
-    driver = WithLeader()
-    limit_to_named(driver, "nats")
-    return driver
-
-
 @pytest.mark.parametrize(
     ("attributes", "trials", "reason"),
     [
         ({"base": structs.replace(BASE, faults=("pause",))}, 0, "they need the fault partition or kill"),
-        ({"driver": type("Leaderless", (Driver,), {"edition": "0.9"})()}, 0, "the system is not known to have"),
+        ({"driver": Driver()}, 0, "the system is not known to have"),
         ({"rounds_taken": 0}, 4, "none took place"),
-        ({"driver": type("Older", (WithLeader,), {"edition": "0.8"})()}, 0, ""),
-        ({"driver": named()}, 0, ""),
         ({"base": structs.replace(BASE, nodes=1)}, 0, ""),
     ],
 )

@@ -62,7 +62,6 @@ def test_the_load_varies_by_default_only_under_episodes_or_long_faults():
     assert resolve(long_faults).load_shape == "varied"
     assert resolve(long_faults | {"load_shape": "steady"}).load_shape == "steady"
     assert resolve({"faults": ("kill",)}).load_shape == "varied"
-    assert resolve({"faults": ("kill",), "planner": 1}).load_shape is None
     assert resolve({}, asdict(Trial(**long_faults))).load_shape is None  # a stored trial
 
 

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import json
 from collections.abc import Callable
+from itertools import cycle
 from pathlib import Path
 
 import pytest
@@ -19,9 +20,17 @@ from tests import warm
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.faults.nemesis import run_plan
-from seatrial.harness.faults.plan import FIRST_AT_US, SECOND_US, FaultPlan, Pace, every_kind, parse_kinds
+from seatrial.harness.faults.plan import (
+    FIRST_AT_US,
+    SECOND_US,
+    FaultPlan,
+    Pace,
+    PlannedFault,
+    every_kind,
+    parse_kinds,
+    plan_one,
+)
 from seatrial.harness.faults.registry import FAULTS
-from seatrial.harness.faults.released.sequential import generate
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kafka.groups import GroupsWorkload
 from seatrial.harness.workloads.kafka.transactions import TransactionsWorkload
@@ -46,9 +55,18 @@ async def carried_out(cluster: ScenarioCluster, plan: FaultPlan) -> list[FaultEv
 
 
 def plan_for(cluster: ScenarioCluster, kinds: str, seconds: float) -> FaultPlan:
-    choices = parse_kinds(kinds)
-    duration_us = int(seconds * SECOND_US)
-    return generate(choices, nodes=len(cluster.nodes), duration_us=duration_us, seed=cluster.seed, pace=QUICK)
+    """Plan the kinds of fault one after another, in an order of the seed's, for as long as they fit."""
+    rng, choices = Rng(cluster.seed).child("plan"), list(parse_kinds(kinds))
+    rng.shuffle(choices)
+    faults: list[PlannedFault] = []
+    at_us = rng.integer(*FIRST_AT_US)
+    for choice in cycle(choices):
+        fault = plan_one(choice, at_us, QUICK, rng, tells_leader=True)
+        if at_us + fault.duration_us > seconds * SECOND_US:
+            break
+        faults.append(fault)
+        at_us += fault.duration_us + rng.integer(*QUICK.calm_us)
+    return FaultPlan(tuple(faults))
 
 
 def seconds_for_one(kind: str) -> float:

@@ -28,7 +28,7 @@ from seatrial.exit_status import print_error
 from seatrial.harness.drivers.packages.installer import CannotInstall, Packages, environment
 from seatrial.harness.environments.local.process import die_with_parent
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.model import FORMAT, BadTrial, Trial
 
 TRIES: Final = 5  # the default maximum number of seeds
 
@@ -119,7 +119,8 @@ def _run(trial: Trial, packages: Packages, seed: int, out: Path, say: Callable[[
     where = environment(packages, say)
     out.parent.mkdir(parents=True, exist_ok=True)
     file = out.with_suffix(".toml")
-    msgspec.structs.replace(trial, seed=seed).save(file)
+    # As a stored trial, it runs as it is: the seed picks no tunables, which could hide the bug.
+    msgspec.structs.replace(trial, seed=seed, format=FORMAT, tunables={}).save(file)
     began = time.monotonic()
     argv = [sys.executable, "-m", "seatrial", "run", str(file), "--json", "--out", str(out)]
     done = subprocess.run(

@@ -26,7 +26,7 @@ from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 
 S = 10**9
 NODES = (1, 2, 3)
-FIRST_ITEMS = list(CHECKLIST)[:9]  # The later ones need edition 0.8.
+FIRST_ITEMS = list(CHECKLIST)[:9]
 # Each write is a time, a node and whether it is acknowledged. Node 3 is away from 10 to 15 s, and node 1 from 20 to 25.
 BEFORE, DURING, REFUSED, LATER = (1, 1, True), (13, 1, True), (12, 3, False), (23, 2, True)
 
@@ -60,7 +60,6 @@ def evidence_of(
     stored=(),
     forgets=False,
     change_faults=list,
-    is_editable=True,
 ):
     """`last` is the final index of node 3, or None if the nodes report none."""
     setting = Setting(
@@ -84,7 +83,7 @@ def evidence_of(
     counts = [*established_by(evidence), Count(CountKind.SNAPSHOTS_RECEIVED, "3", receipts)]
     counts += [Count(CountKind.WRITES_STORED, str(node), 1) for node in stored]
     counts = admissible(counts, is_weak=is_weak, has_registers=has_registers)
-    return evidence_in(name, Records(plan, Timeline(evidence), counts, witnesses, is_editable=is_editable))
+    return evidence_in(name, Records(plan, Timeline(evidence), counts, witnesses))
 
 
 def outcome(name, **changes):
@@ -136,9 +135,8 @@ def test_an_item_without_its_evidence_is_not_tested(name, change, reason):
         ("snapshot", {"last": None}, "digest"),
     ],
 )
-def test_only_the_author_of_a_description_is_advised_to_change_it(name, change, advice):
-    own, named = (outcome(name, **change, is_editable=is_editable).detail for is_editable in (True, False))
-    assert own.startswith(named) and advice in own and advice not in named
+def test_missing_evidence_names_the_setting_that_would_give_it(name, change, advice):
+    assert advice in outcome(name, **change).detail
 
 
 def test_each_of_three_leaders_needs_a_successor():

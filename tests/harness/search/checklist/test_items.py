@@ -8,8 +8,6 @@ import pytest
 from msgspec import structs
 from tests.harness.search.simulated import (
     SimulatedPool,
-    WithEdition,
-    WithWholeChecklist,
     accepted_loss,
     loses_after_kill,
     ran_in,
@@ -19,7 +17,6 @@ from tests.harness.search.simulated import (
 
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Doubt, DoubtKind, Signature
-from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.checklist.items import NO_WRITE, Checklist, PlannedItem
@@ -94,19 +91,16 @@ def test_a_merged_item_has_failed_if_any_of_its_runs_has(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("budget_s", "environment", "driver", "writes"),
+    ("budget_s", "environment", "writes"),
     [
-        (10, "exact", WithEdition(), [200]),
-        (60, "exact", WithEdition(), [200, 12_000]),
-        (70, "local", WithEdition(), [200, 5_500, 12_000]),
-        (600, "local", Driver(), [200]),
+        (10, "exact", [200]),
+        (60, "exact", [200, 12_000]),
+        (70, "local", [200, 5_500, 12_000]),
     ],
 )
-def test_a_long_search_with_an_edition_writes_more_if_it_saw_no_snapshot(
-    tmp_path, budget_s, environment, driver, writes
-):
+def test_a_long_search_writes_more_if_it_saw_no_snapshot(tmp_path, budget_s, environment, writes):
     pool = pool_of(shown=ItemEvidence(Needs.UNMET, "none", lack=Lack.SNAPSHOT))
-    pool.base, pool.driver = structs.replace(pool.base, environment=environment), driver
+    pool.base = structs.replace(pool.base, environment=environment)
     pool.seconds_of = lambda job: budget_s / 20
     search_in(tmp_path / "a", pool, budget_s=budget_s)
     waits = [job.trial.plan[0]["until"]["snapshot"] for job in pool.started if job.seed == 8_000_000]
@@ -198,15 +192,6 @@ def test_a_finding_names_the_item_that_showed_it_and_what_that_item_does(tmp_pat
 def test_a_finding_of_a_random_trial_names_no_item(tmp_path):
     result = search_in(tmp_path / "a", pool_of(loses_after_kill), runs=2)
     assert [(finding.item, finding.scenario) for finding in result.findings] == [("", "")]
-
-
-@pytest.mark.parametrize(("driver", "withheld"), [(Driver(), 10), (WithEdition(), 10), (WithWholeChecklist(), 0)])
-def test_the_tally_counts_the_items_of_later_editions(tmp_path, driver, withheld):
-    pool = pool_of()
-    pool.driver = driver
-    result = search_in(tmp_path / "a", pool, budget_s=10)
-    assert (result.validity, len(result.withheld_items), len(result.checklist)) == ("VALID", withheld, 19 - withheld)
-    assert ("10 need a newer edition" in format_summary("s", result)) == bool(withheld)
 
 
 @pytest.mark.parametrize("is_resumed", [False, True])

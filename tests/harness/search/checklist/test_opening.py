@@ -4,14 +4,15 @@ import asyncio
 
 import pytest
 from msgspec import structs
-from tests.harness.search.simulated import BASE, PlainSpace, WithEdition
+from tests.harness.search.simulated import BASE, PlainSpace
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.additions import majority_serves
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import NEED_LEADER
 from seatrial.harness.search.checklist.items import Checklist
 from seatrial.harness.search.checklist.opening import Opening, planned_items, trial_of
+from seatrial.harness.search.checklist.table import ItemName
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space, similar_trials
 from seatrial.harness.search.record.campaign import Campaign
@@ -73,22 +74,16 @@ def test_the_clients_send_during_the_restart_that_follows_a_snapshot(tmp_path):
     asyncio.run(restart())
 
 
-def test_only_edition_0_8_adds_items_and_the_short_write(tmp_path):
-    def tried(line):
-        (file := tmp_path / f"{len(line)}.toml").write_text(
-            f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{line}'
-        )
-        space = Space.of({"system": str(file), "environment": "local", "seed": 1})
-        return {item.name: item.seed for item in planned_items(space, 1)}, space.kinds
-
-    (old, old_kinds), (new, new_kinds) = tried(""), tried('edition = "0.8"')
-    assert (len(old), len(new)) == (9, 17)
-    assert old.items() < new.items() and max(old.values()) < 10_000_000 < min(new[name] for name in new.keys() - old)
-    assert ("short-write" in old_kinds, "short-write" in new_kinds) == (False, "fail-call" in new_kinds)
+@pytest.mark.parametrize("line", ["", 'edition = "0.7"'])
+def test_every_system_gets_all_items_and_the_short_write(tmp_path, line):
+    (file := tmp_path / "s.toml").write_text(f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{line}')
+    space = Space.of({"system": str(file), "environment": "local", "seed": 1})
+    assert [item.name for item in planned_items(space, 1)] == list(ItemName)
+    assert ("short-write" in space.kinds) == ("fail-call" in space.kinds)
 
 
-@pytest.mark.parametrize(("line", "probes"), [("", False), ('edition = "0.7"', False), ('edition = "0.8"', True)])
-def test_only_edition_0_8_sends_writes_to_find_the_leader(tmp_path, line, probes):
+@pytest.mark.parametrize(("line", "probes"), [("", True), ("leaderless = true", False)])
+def test_writes_find_the_leader_of_a_system_without_a_status(tmp_path, line, probes):
     space = space_of(tmp_path, "kill", line=line)
     trials = [trial_of(item, space, has_sole_writer=True) for item in planned_items(space, 1) if not item.obstacle]
     targets = {fault.target for trial in trials for fault in Prepared.of(trial).plan.faults}
@@ -96,7 +91,7 @@ def test_only_edition_0_8_sends_writes_to_find_the_leader(tmp_path, line, probes
 
 
 def test_writes_that_were_in_flight_do_not_end_the_outage_of_one_of_three_leaders(tmp_path):
-    space = space_of(tmp_path, "kill", line=f'edition = "0.8"\n{STATUS}')
+    space = space_of(tmp_path, "kill", line=STATUS)
     trial = trial_of(next(item for item in planned_items(space, 1) if item.name == "three-leaders"), space)
     assert [fault.until.after_us > 0 for fault in Prepared.of(trial).plan.faults] == 3 * [True]
 
@@ -127,8 +122,8 @@ operations.remove_member = "http://{{peer_address}}/remove"
 
 
 @pytest.mark.parametrize(("threshold", "writes_max"), [(50, 250), (2000, 2200), (9000, 1200)])
-def test_with_edition_0_9_each_transfer_of_state_waits_for_a_snapshot(tmp_path, threshold, writes_max):
-    trials = first_trials(tmp_path, 'edition = "0.9"' + TRANSFERS.format(threshold=threshold))
+def test_each_transfer_of_state_waits_for_a_snapshot(tmp_path, threshold, writes_max):
+    trials = first_trials(tmp_path, TRANSFERS.format(threshold=threshold))
     assert list(trials).index("snapshot") == 2
     assert [name for name, trial in trials.items() if trial.tunables] == ["snapshot", "member-replaced"]
     for name in ("snapshot", "member-replaced"):
@@ -136,16 +131,9 @@ def test_with_edition_0_9_each_transfer_of_state_waits_for_a_snapshot(tmp_path, 
         assert trials[name].tunables == {"snapshot_every": str(threshold)} and waits[0].writes_max == writes_max
 
 
-def test_the_trial_of_each_item_of_edition_0_9_is_valid(tmp_path):
-    trials = first_trials(tmp_path, 'edition = "0.9"' + TRANSFERS.format(threshold=50))
+def test_the_trial_of_each_item_is_valid(tmp_path):
+    trials = first_trials(tmp_path, TRANSFERS.format(threshold=50))
     assert {"stale-log", "even-split"} <= {name for name, trial in trials.items() if Prepared.of(trial).plan.faults}
-
-
-def test_edition_0_8_gets_none_of_the_scenarios_of_0_9(tmp_path):
-    trials = first_trials(tmp_path, 'edition = "0.8"' + TRANSFERS.format(threshold=50))
-    assert list(trials)[-1] == "snapshot" and not trials["member-replaced"].tunables
-    assert trials.keys().isdisjoint({"stale-log", "even-split"})
-    assert not any(word in str([trial.plan for trial in trials.values()]) for word in ("renames", "served-single"))
 
 
 @pytest.mark.parametrize(
@@ -153,21 +141,13 @@ def test_edition_0_8_gets_none_of_the_scenarios_of_0_9(tmp_path):
     [("", {}, 4), ("", {"nodes": 4}, 4), ("", {"nodes": 3}, None), ("node_count = 3", {}, None)],
 )
 def test_the_even_split_has_four_nodes_unless_the_size_is_fixed(tmp_path, line, options, nodes):
-    trial = first_trials(tmp_path, f'edition = "0.9"\n{line}', **options).get("even-split")
+    trial = first_trials(tmp_path, line, **options).get("even-split")
     assert (trial and trial.nodes) == nodes
-
-
-@pytest.mark.parametrize(
-    ("line", "serves"),
-    [('edition = "0.8"', None), ('edition = "0.9"', True), ('edition = "0.9"\nmajority_serves = false', False)],
-)
-def test_with_edition_0_9_a_majority_serves_unless_the_system_denies_it(tmp_path, line, serves):
-    assert majority_serves(space_of(tmp_path, "kill", line=line).driver) is serves
 
 
 @pytest.mark.parametrize("reports_coverage", [True, False])
 def test_only_the_first_item_lacks_holds_and_all_lack_coverage_that_nobody_reads(reports_coverage):
-    space = PlainSpace(base=BASE, driver=WithEdition(), fixed=(), reports_coverage=reports_coverage)
+    space = PlainSpace(base=BASE, driver=Driver(), fixed=(), reports_coverage=reports_coverage)
     first, *others = (trial_of(item, space) for item in planned_items(space, 1) if not item.obstacle)
     assert (first.holds, {trial.holds for trial in others}) == (False, {None})
     assert {trial.coverage for trial in (first, *others)} == {None if reports_coverage else False}

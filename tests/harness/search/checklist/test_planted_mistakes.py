@@ -1,4 +1,4 @@
-"""Each item since edition 0.8 passes on the example store, with or without its status, and fails with its mistake."""
+"""Each of the later items passes on the example store, with or without its status, and fails with its mistake."""
 
 import re
 import shutil
@@ -202,7 +202,7 @@ def test_the_other_items_do_not_run_on_a_cluster_that_accepts_no_write(engine, t
     [("no-prev-term", "stale-log"), ("vote-by-length", "stale-log"), ("half-is-majority", "even-split")],
 )
 @pytest.mark.sampled(3)
-def test_an_item_of_edition_0_9_fails_with_its_mistake(engine, tmp_path, mistake, name, has_status):
+def test_an_item_about_elections_or_transfers_fails_with_its_mistake(engine, tmp_path, mistake, name, has_status):
     names = [name] if has_status else ["replication", name]
     item = run_items(tmp_path, names, has_status=has_status, options={"mistake": mistake})[name]
     assert item.state == "failed", item.detail

@@ -1,4 +1,4 @@
-"""A search draws cohorts within its options, and only for a system with the edition."""
+"""A search draws cohorts within its options, and only for a system with operations."""
 
 from dataclasses import replace
 from itertools import groupby
@@ -51,10 +51,8 @@ def test_few_cohorts_get_a_limit_below_the_values_of_its_tunable():
     assert batches.count("2") < batches.count("20")
 
 
-def test_there_is_no_cohort_without_the_edition_the_operations_or_a_suitable_fault():
-    space = space_of()
-    without_edition = replace(space, driver=type(space.driver)())
-    for other in (without_edition, space_of(workloads=("kv",)), space_of(faults=("latency",))):
+def test_there_is_no_cohort_without_the_operations_or_a_suitable_fault():
+    for other in (space_of(workloads=("kv",)), space_of(faults=("latency",))):
         assert cohort_trial(other, 0) is None
 
 
@@ -101,7 +99,7 @@ def test_a_cohort_avoids_the_fault_of_a_crash_in_turns_and_always_if_any_object_
 class CartsPool(SimulatedPool):
     """A drawn cohort takes `cohort_s`. If there are mistakes, a few of its objects run on the store."""
 
-    base = structs.replace(BASE, workloads=("operations",), client=trial_of().client, operations_edition="0.7")
+    base = structs.replace(BASE, workloads=("operations",), client=trial_of().client)
     driver = Store.driver
 
     def __init__(self, *mistakes, cohort_s=1, width=1):

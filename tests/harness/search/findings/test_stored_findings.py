@@ -6,9 +6,10 @@ import pytest
 from tests.harness.search.made_up import BASE, failure, finished, searched
 
 from seatrial.checkers.counts import Count, CountKind
-from seatrial.harness.search.findings.stored_findings import encode_findings, load_findings
+from seatrial.checkers.problems import Harm
+from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding, encode_findings, load_findings
 from seatrial.harness.search.present.summary import format_junit, format_summary
-from seatrial.harness.trial.settings.model import BadTrial
+from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 
 
@@ -86,3 +87,21 @@ def test_an_entry_keeps_what_its_failing_run_established(tmp_path):
     (tmp_path / "findings.toml").write_text(encode_findings(searched(run).to_store(BASE)))
     (entry,) = load_findings(tmp_path / "findings.toml", BASE)
     assert entry.reproduction.baseline == {CountKind.ACKNOWLEDGED: {"do:add": 7}}
+
+
+@pytest.mark.parametrize(
+    ("system", "stored", "is_root_cause", "differs"),
+    [
+        ("etcd", {}, False, True),
+        ("etcd", {}, True, False),
+        ("etcd", {"operations_edition": "0.6"}, True, True),
+        ("etcd", {"operations_edition": "0.7"}, True, False),
+        ("redis", {"operations_edition": "0.7"}, True, True),
+        ("store.toml", {}, False, False),
+    ],
+)
+def test_an_entry_with_earlier_operations_runs_and_says_so(system, stored, is_root_cause, differs):
+    cause = StoredCause(harm=Harm.DATA, anomaly="answer-changed", is_root_cause=is_root_cause)
+    entry = StoredFinding(title="", cause=cause, trial={"workloads": ["operations"], "planner": 2, **stored})
+    assert entry.trial_for(Trial(system=system)) == Trial(system=system, workloads=("operations",))
+    assert bool(entry.differences_in(system)) == differs

@@ -4,7 +4,6 @@ import pytest
 from msgspec import structs
 from tests.harness.search.made_up import finished, searched
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.harness.search.checklist.items import ShownItem
@@ -16,7 +15,6 @@ from seatrial.harness.search.present.gaps import (
     warnings_of,
     with_shared_reasons,
 )
-from seatrial.harness.trial.settings.facts import Fact, Topic
 
 TERMS = Count(CountKind.STATUS_FIELDS, "term", 5)
 PASSED = ShownItem(name="a", title="a", state=ItemState.PASSED, detail="fine")
@@ -44,8 +42,7 @@ def test_every_kind_of_omission_is_listed_and_counted_without_a_label_of_its_own
 @pytest.mark.parametrize(
     ("fields", "advice"),
     [
-        ({"facts": [Fact.declared(Topic.EDITION, "0.7")], "checklist": [LACKING]}, Edition.newest().line),
-        ({"facts": [Fact.declared(Topic.EDITION, str(Edition.newest()))]}, "under [operations]"),
+        ({}, "under [operations]"),
         ({"checklist": [LACKING], "established": []}, "it requires add_member"),
         ({"established": [], "is_still_gaining": True}, "under [status]"),
         ({"established": [], "nodes": [1], "is_still_gaining": True}, "still reaching new behavior"),

@@ -18,7 +18,7 @@ from seatrial.text import ending, screen
 STACK = ("add (raftkv.c:66)", "respond (raftkv.c:236)", "apply (raftkv.c:288)")
 TEXT = "node 2 acknowledged set.18 = 24 when only node 2 of 3 had synced it"
 BREACH = Fact(rule=Rule.SYNC, node=2, time_ns=0, text=TEXT, is_breach=True, action="answered", stack=STACK)
-WARNING = "no write was acknowledged for 36 s after 'pause node 3'; " * 2 + 'to fail on this, add edition = "0.7"'
+WARNING = "no write was acknowledged for 36 s after 'pause node 3'; " * 2 + "to fail on this, set majority_serves"
 
 
 @pytest.fixture(autouse=True)

@@ -6,7 +6,6 @@ import pytest
 from msgspec import structs
 from tests.harness.search.made_up import BASE, accepting, failure, finished, searched, summary_of
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.checkers.replays import ReplayedStep, account_of_steps
@@ -215,8 +214,8 @@ def test_an_operation_that_another_trial_has_tested_is_no_omission():
 
 
 def test_a_search_is_unknown_if_a_recorded_step_is_refused_in_order_and_never_accepted():
-    def run(edition=Edition.V0_9, **outcomes):
-        account = list(account_of_steps([ReplayedStep("PUT /{key}", 3, **outcomes)], edition))
+    def run(**outcomes):
+        account = list(account_of_steps([ReplayedStep("PUT /{key}", 3, **outcomes)]))
         counts = [one for one in account if isinstance(one, Count) and one.count]
         trial = finished(counts=counts)
         omissions = tuple(one for one in account if isinstance(one, Omission))
@@ -225,8 +224,8 @@ def test_a_search_is_unknown_if_a_recorded_step_is_refused_in_order_and_never_ac
     refused = {"refused": 9, "refused_in_order": 1, "error": "HTTP 412"}
     reason = searched(run(**refused)).shortcoming()
     assert "PUT /{key} in line 3" in reason and "HTTP 412" in reason
-    for sound in (searched(run(refused=9, error="HTTP 412")), searched(run(Edition.V0_8, **refused))):
-        assert (sound.shortcoming(), "HTTP 412" in str(sound.result().not_tested)) == ("", True)
+    sound = searched(run(refused=9, error="HTTP 412"))
+    assert (sound.shortcoming(), "HTTP 412" in str(sound.result().not_tested)) == ("", True)
     accepted_later = searched(run(**refused), run(**refused), run(accepted=1))
     assert (accepted_later.shortcoming(), accepted_later.result().not_tested) == ("", [])
 

@@ -1,5 +1,6 @@
 """A journal gives the result of its search again."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -54,7 +55,7 @@ def test_the_journal_shows_whether_one_node_alone_acknowledged_writes(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "message"), [('"ran"', "ran", "line 2"), ('"format":1', '"format":2', "upgrade")]
+    ("old", "new", "message"), [('"ran"', "ran", "line 2"), ('"format":2', '"format":3', "upgrade")]
 )
 def test_a_damaged_or_newer_journal_is_rejected(old, new, message, tmp_path):
     search_in(tmp_path / "out", SimulatedPool(), runs=1)
@@ -62,3 +63,16 @@ def test_a_damaged_or_newer_journal_is_rejected(old, new, message, tmp_path):
     file.write_text(file.read_text().replace(old, new, 1))
     with pytest.raises(BadTrial, match=message):
         replayed(tmp_path / "out")
+
+
+def test_a_journal_of_format_1_is_upgraded_as_it_is_read(tmp_path):
+    result = search_in(tmp_path / "out", SimulatedPool(loses_after_kill), runs=2)
+    file = tmp_path / "out" / JOURNAL
+    began, *records = map(json.loads, file.read_text().splitlines())
+    edition = {"topic": "edition", "source": "declared", "value": "0.6", "evidence": "", "key": "edition"}
+    began |= {"format": 1, "facts": [edition, *began["facts"]], "withheld_items": ["stale-log"]}
+    for trial in (began["base"], *(record["trial"] for record in records if "trial" in record)):
+        trial |= {"format": 2, "planner": 2, "operations_edition": None}
+    file.write_text("".join(json.dumps(record) + "\n" for record in (began, *records)))
+    again = replayed(tmp_path / "out").result()
+    assert ([one.title for one in again.findings], again.facts) == (["lost-write after kill"], result.facts)

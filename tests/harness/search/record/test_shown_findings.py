@@ -24,7 +24,7 @@ def of_item(name, seed=7, seen=LOSS, **fields):
     ],
 )
 def test_the_item_of_the_example_comes_before_the_first_that_showed_the_finding(failures, item):
-    (finding,) = FindingDescriptions(searched(finished(LOSS)).findings, (), failures).reported()
+    (finding,) = FindingDescriptions(searched(finished(LOSS)).findings, (), failures, {}).reported()
     assert finding.item == item
 
 

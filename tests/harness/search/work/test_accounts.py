@@ -5,12 +5,11 @@ import os
 from dataclasses import replace
 
 import pytest
-from tests.harness.search.simulated import SimulatedPool, WithEdition, begun, ran_in, search_in
+from tests.harness.search.simulated import SimulatedPool, begun, ran_in, search_in
 from tests.harness.trial.shrinking.pretend import LOST
 
 from seatrial.checkers.problems import Signature
 from seatrial.env import Rng
-from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.search.work.accounts import Accounts
 from seatrial.harness.search.work.purposes import Drawn, Item
 from seatrial.harness.search.work.tasks import Phase
@@ -24,9 +23,7 @@ KINDS = ["kill", "pause", "cut", "reset"]
     ("budget_s", "limit_s", "options", "end", "following_up_s"),
     [
         (20, math.inf, {}, "for at most 88 s", 60),
-        (20, math.inf, {"has_checklist": True}, "for at most 3 min", 60),
-        (20, math.inf, {"has_checklist": True, "needs_checklist": True}, "for at most 3 min after the checklist", 60),
-        (20, math.inf, {"has_checklist": True, "has_edition": True}, "for at most 7 min", 60),
+        (20, math.inf, {"has_checklist": True}, "for at most 7 min after the checklist", 60),
         (20, math.inf, {"stored": 2}, "for at most 4 min", 60),
         (600, math.inf, {}, "for at most 21 min", 600),
         (None, math.inf, {}, "for 5 trials", 60),
@@ -59,7 +56,7 @@ def rule_of(rng):
 def test_a_generated_search_ends_within_its_printed_time_plus_the_runs_that_have_begun(seed, tmp_path):
     rng = Rng(seed)
     pool = SimulatedPool(rule_of(rng), width=rng.choice([1, 1, 2, 3]))
-    pool.driver, longest_s = rng.choice([Driver(), WithEdition()]), rng.choice([15, 40, 200])
+    longest_s = rng.choice([15, 40, 200])
     pool.seconds_of = lambda job: rng.uniform(0.2, 1) * longest_s
     limit_s, plans = rng.choice([math.inf, math.inf, 90]), [[rng.choice(KINDS) for _ in range(6)] for _ in range(3)]
     search = begun(tmp_path / "out", pool, budget_s=rng.choice([1, 10, 70]), limit_s=limit_s, plans=plans)
@@ -71,42 +68,32 @@ def test_a_generated_search_ends_within_its_printed_time_plus_the_runs_that_have
         beyond_budget_s = max(0, search.accounts.spent_s(Phase.DRAWING) - search.accounts.allowed_s(Phase.DRAWING))
         assert pool.now_s - search.accounts.spent_s(Phase.DECIDING) - beyond_budget_s <= printed_s + longest_s
         assert beyond_budget_s <= longest_s
-        assert search.accounts.spent_s(Phase.DECIDING) <= longest_s  # Only the first drawn trial decides here.
+        items = sum(isinstance(ran.purpose, Item) for ran in ran_in(tmp_path / "out"))
+        assert search.accounts.spent_s(Phase.DECIDING) <= (items + 1) * longest_s  # They and the first drawn trial.
         assert Drawn(0) in [ran.purpose for ran in ran_in(tmp_path / "out")]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("driver", "items", "end_s"), [(Driver(), 3, 100), (WithEdition(), 5, 150)])
-def test_without_a_limit_an_edition_gives_the_checklist_more_time(driver, items, end_s, tmp_path):
-    pool = SimulatedPool()
-    pool.driver, pool.seconds_of = driver, lambda job: 25
-    result = search_in(tmp_path / "out", pool, budget_s=10)
-    assert (sum(isinstance(ran.purpose, Item) for ran in ran_in(tmp_path / "out")), pool.now_s) == (items, end_s)
-    assert result.validity == "VALID"
-    assert sum("did not run in time" in item.detail for item in result.checklist) == 5 - items
-
-
-@pytest.mark.slow
-def test_a_checklist_without_an_edition_leaves_time_for_the_finding_of_a_drawn_trial(tmp_path):
+def test_the_checklist_leaves_time_for_the_finding_of_a_drawn_trial(tmp_path):
     pool = SimulatedPool(lambda trial, kinds: [LOST] * ("cut" in kinds))
-    pool.driver, pool.seconds_of = Driver(), lambda job: 15 if job.seed >= 1_000_000 else 1
+    pool.seconds_of = lambda job: 15 if job.seed >= 1_000_000 else 1
     (finding,) = search_in(tmp_path / "out", pool, budget_s=10, plans=[["pause", "cut"]]).findings
     assert finding.is_minimal and finding.reproduction.runs == 4
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("driver", "item_s"), [(Driver(), 100), (WithEdition(), 400)])
-def test_an_item_that_outlasts_all_accounts_takes_nothing_from_the_budget(driver, item_s, tmp_path):
+def test_an_item_that_outlasts_all_accounts_takes_nothing_from_the_budget(tmp_path):
     pool = SimulatedPool(lambda trial, kinds: [LOST] * (trial.seed == 3))
-    pool.driver, pool.seconds_of = driver, lambda job: item_s if job.seed >= 1_000_000 else 2
+    pool.seconds_of = lambda job: 400 if job.seed >= 1_000_000 else 2
     assert search_in(tmp_path / "out", pool, budget_s=10).validity == "INVALID"
     assert sum(isinstance(ran.purpose, Drawn) for ran in ran_in(tmp_path / "out")) == 5
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("preparing_s", "items"), [(0, 1), (28, 5)])
-def test_disassembling_takes_nothing_from_the_share_of_the_checklist(preparing_s, items, tmp_path):
-    pool = SimulatedPool(spoils=lambda job, run: replace(run, preparing_s=preparing_s * (job.seed == 1_000_000)))
-    pool.seconds_of = lambda job: 30 if job.seed == 1_000_000 else 2
-    search_in(tmp_path / "out", pool, budget_s=1000, limit_s=100)
-    assert [ran.purpose for ran in ran_in(tmp_path / "out")].index(Drawn(0)) == items
+def test_disassembling_takes_nothing_from_the_budget(tmp_path):
+    def drawn(root, preparing_s):
+        pool = SimulatedPool(spoils=lambda job, run: replace(run, preparing_s=preparing_s * (job.seed == 0)))
+        pool.seconds_of = lambda job: 30 if job.seed == 0 else 2
+        return search_in(root, pool, budget_s=8).trials
+
+    assert (drawn(tmp_path / "a", 0), drawn(tmp_path / "b", 28)) == (1, 4)

@@ -13,7 +13,6 @@ from seatrial.harness.trial.settings.prepared import Prepared
         ("failover_time = 2.5", (), "failover time: 2.5 s (declared: failover_time is set)"),
         ("supports_deletion = false", (), "deletes keys: no (declared: supports_deletion is set)"),
         ("witnesses = [3]", (), "witnesses: 3 (declared"),
-        ('edition = "0.8"', (), "edition: 0.8 (declared"),
         ("", ("environment",), "suits the engine: no (declared: --env local was chosen)"),
     ],
 )

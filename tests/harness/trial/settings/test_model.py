@@ -111,17 +111,15 @@ def test_a_missing_trial_file_is_refused(tmp_path: Path) -> None:
 
 
 def test_options_override_the_file_and_the_rest_stays() -> None:
-    changed = resolve(
-        {"duration_s": 5.0, "seed": 8}, {"seed": 7, "faults": ("kill",), "workloads": ("kv",), "planner": 1}
-    )
-    assert changed == Trial(format=2, seed=8, planner=1, faults=("kill",), workloads=("kv",), duration_s=5.0)
+    changed = resolve({"duration_s": 5.0, "seed": 8}, {"seed": 7, "faults": ("kill",), "workloads": ("kv",)})
+    assert (changed.seed, changed.duration_s, changed.faults, changed.workloads) == (8, 5.0, ("kill",), ("kv",))
 
 
 @pytest.mark.parametrize("written", ['"none"', '["none"]', "[]"])
 def test_no_faults_may_be_called_none(written: str, tmp_path: Path) -> None:
     (tmp_path / "trial.toml").write_text(f"faults = {written}")
-    assert resolve({}, Trial.read_fields(tmp_path / "trial.toml")) == Trial(format=2)
-    assert resolve({"faults": ("none",)}, {"faults": ("kill",)}) == Trial(format=2)
+    assert resolve({}, Trial.read_fields(tmp_path / "trial.toml")) == Trial(format=3)
+    assert resolve({"faults": ("none",)}, {"faults": ("kill",)}) == Trial(format=3)
     with pytest.raises(BadTrial, match="none cannot be combined"):
         resolve({"faults": ("none", "kill")})
 
@@ -133,7 +131,7 @@ def test_the_replay_command_names_everything_that_differs_from_the_defaults() ->
     )  # fmt: skip
     assert trial.command(Path("trial.toml")) == (
         "seatrial run --system etcd --system-version 3.5.1 --nodes 5 --env local --workload kv-txn "
-        "--read-from followers --faults kill --planner 1 --duration 60s --seed 3 --unavailability-max 3s "
+        "--read-from followers --faults kill --duration 60s --seed 3 --unavailability-max 3s "
         "--option 'a=x y' --option b=2"
     )
 

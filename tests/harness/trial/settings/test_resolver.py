@@ -28,7 +28,6 @@ SETTINGS = {
     "workloads": st.just(("set",)),
     "duration_s": st.sampled_from([2.0, 200.0]),
     "fault_duration_s": st.just((1.0, 2.0)),
-    "planner": st.sampled_from([1, 2]),
     "rate": st.just(50.0),
     "load_shape": st.just("steady"),
     "checkers": st.just(()),
@@ -79,13 +78,10 @@ def test_any_split_between_a_file_and_options_gives_the_same_trial(system, field
 @pytest.mark.full
 @pytest.mark.slow
 @settings(max_examples=40)
-@given(more=st.fixed_dictionaries({"faults": FAULTS}, optional=SETTINGS), is_earlier=st.booleans())
-def test_faults_added_to_a_stored_trial_without_any_are_planned_like_those_of_a_new_one(system, more, is_earlier):
+@given(more=st.fixed_dictionaries({"faults": FAULTS}, optional=SETTINGS))
+def test_faults_added_to_a_stored_trial_without_any_are_planned_like_those_of_a_new_one(system, more):
     smoke = {"system": str(system), "duration_s": 20.0, "seed": 1}
     file = stored(resolve(smoke), system.with_name("trial.toml"))
-    assert file["format"] == 2
-    if is_earlier:
-        del file["format"]
     assert resolve(more, file) == resolve(smoke | more)
 
 

@@ -1,8 +1,6 @@
 """Generated faults are scaled to the system's failover time, and stored trials keep their plans and tunables."""
 
-import hashlib
 import itertools
-import json
 import shlex
 
 import pytest
@@ -75,12 +73,6 @@ def test_the_default_duration_fits_every_obligation(system):
         assert not omitted_obligations(trial, Led(), faults_of(replace(trial, seed=seed)))
 
 
-def test_a_stored_trial_without_a_range_keeps_its_plan(slow_system):
-    stored = Trial(system=slow_system, faults=("partition",), duration_s=600)
-    assert resolve({}, asdict(stored)) == replace(stored, format=2, planner=1)
-    assert max(fault.duration_us for fault in faults_of(stored)) < 2 * SECOND
-
-
 def test_the_range_is_stored_and_is_part_of_the_replay_command(slow_system, tmp_path):
     trial = resolve({"system": slow_system, "faults": ("kill",)})
     trial.save(tmp_path / "trial.toml")
@@ -104,15 +96,6 @@ def test_some_kills_take_down_every_node_unless_they_have_a_target():
     assert {fault.kind for plan in long_plans(faults=("kill:leader",)) for fault in plan} == {"kill"}
 
 
-@pytest.mark.parametrize(("fault_duration_s", "digest"), [(None, "147da70d5241bac2"), ((0.2, 9), "200dae5f1d1efa3a")])
-def test_a_trial_without_a_planner_has_the_plan_that_release_0_2_generated(fault_duration_s, digest):
-    faults = ("kill", "partition", "pause", "slow-disk")
-    stored = Trial(faults=faults, nodes=5, duration_s=120, seed=7, fault_duration_s=fault_duration_s)
-    plan = plan_for(resolve({}, asdict(stored)), Led())
-    assert hashlib.sha256(json.dumps(plan.to_data()).encode()).hexdigest()[:16] == digest
-    assert "--planner 1" in stored.command(None)
-
-
 def test_each_seed_picks_its_tunables_and_a_stored_trial_keeps_them(slow_system, tmp_path):
     trial = resolve({"system": slow_system, "faults": ("kill",), "seed": 1})
     assert {resolve({"seed": seed}, asdict(trial)).tunables["segment"] for seed in range(20)} == {"1", "2", "3"}
@@ -121,10 +104,10 @@ def test_each_seed_picks_its_tunables_and_a_stored_trial_keeps_them(slow_system,
     assert options_of(stored, plan_for(stored, Driver()), Driver()) == {"segment": "9"}
 
 
-def test_an_option_replaces_a_tunable_and_short_faults_use_none(slow_system):
+def test_an_option_replaces_a_tunable_and_a_trial_without_faults_has_none(slow_system):
     asked = {"system": slow_system, "faults": ("kill",)}
     assert resolve(asked | {"options": {"segment": "7"}}).tunables == {}
-    assert resolve(asked | {"planner": 1}).tunables is None
+    assert resolve(asked | {"faults": ()}).tunables is None
 
 
 def test_the_options_of_the_replay_command_give_the_same_trial(slow_system):
@@ -136,7 +119,7 @@ def test_the_options_of_the_replay_command_give_the_same_trial(slow_system):
 @pytest.mark.parametrize("more", [{}, {"system": "etcd", "duration_s": 60.0}, {"nodes": 1}, {"duration_s": 1.0}])
 def test_every_new_run_uses_episodes(more):
     request = {"faults": ("kill",), **more}
-    assert resolve(request).planner == resolve({}, request).planner == 2
+    assert plan_for(resolve(request), Led()).episodes() and plan_for(resolve({}, request), Led()).episodes()
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -164,17 +147,17 @@ def test_a_trial_file_gets_the_default_workloads_of_its_system():
     assert resolve({}, {"system": "etcd"}).workloads == resolve({"system": "etcd"}).workloads
 
 
-def test_a_stored_trial_with_planner_2_and_no_range_keeps_its_short_faults(slow_system):
-    stored = {"system": slow_system, "faults": ("kill",), "planner": 2, "tunables": {}}
+def test_a_stored_trial_without_a_range_keeps_its_short_faults(slow_system):
+    stored = {"system": slow_system, "faults": ("kill",), "format": 3, "tunables": {}}
     assert resolve({}, stored).fault_duration_s is None
 
 
 def test_the_plan_is_announced_with_a_warning_if_no_fault_outlasts_a_failover(slow_system):
     request = {"system": slow_system, "faults": ("isolate",), "seed": 1}
     (line,) = describe_plan(Prepared.of(resolve(request)))
-    assert line.endswith("by planner 2")
-    _, warning = describe_plan(Prepared.of(resolve({}, request | {"planner": 1})))
-    assert "which takes 8 s; use --planner 2" in warning
+    assert line.startswith("plan ")
+    _, warning = describe_plan(Prepared.of(resolve({}, request | {"fault_duration_s": (0.2, 3.0)})))
+    assert "which takes 8 s; use a longer --duration" in warning
 
 
 def test_a_replay_uses_the_stored_plan_until_a_setting_that_it_came_from_changes(slow_system, tmp_path):
@@ -195,7 +178,7 @@ def test_a_replay_uses_the_stored_plan_until_a_setting_that_it_came_from_changes
 
 def test_a_late_run_keeps_its_obligations_and_a_short_one_its_closing_outage():
     def essential(duration_s):
-        trial = Trial(faults=("kill", "partition"), planner=2, duration_s=duration_s, seed=1)
+        trial = Trial(faults=("kill", "partition"), duration_s=duration_s, seed=1)
         plan = plan_for(trial, Driver())
         return [fault.episode_name for fault in plan.faults if fault.required]
 

@@ -43,6 +43,8 @@ def test_an_invalid_range_is_rejected(text):
         (parse_size, "4KB", 4096),
         (parse_size, "4 KiB", 4096),
         (parse_size, "1m", 1 << 20),
+        (parse_size, "1MB", 1 << 20),
+        (parse_size, "1.5GiB", 3 << 29),
         (parse_duration_range, "5s", (5, 5)),
         (parse_duration_range, "500ms-1m", (0.5, 60)),
         (key_and_value, "flags=a=b", ("flags", "a=b")),
@@ -57,7 +59,7 @@ def test_rates_sizes_ranges_and_options_are_read(parse, text, value):
     ("parse", "texts", "advice"),
     [
         (parse_rate, ["0", "0.0", "-1", "nan", "inf", ""], "such as 500, or max"),
-        (parse_size, ["-1", "1.5k", "1g", "9" * 5000, ""], "such as 100 or 4KiB"),
+        (parse_size, ["-1", "4 x", "much", "9" * 5000, ""], "for example 100, 4KiB"),
         (key_and_value, ["flags", "=1"], "write KEY=VALUE"),
     ],
 )

@@ -7,10 +7,8 @@ from msgspec import structs
 from tests.harness.trial.shrinking.pretend import LOST, attempt, bench_of, injections_of, planned, storming
 
 from seatrial.checkers.counts import Count, CountKind
-from seatrial.checkers.problems import Doubt, DoubtKind, Omission, OmissionKind, Problem, Signature
-from seatrial.harness.drivers import registry as systems
+from seatrial.checkers.problems import Doubt, DoubtKind, Omission, OmissionKind, Signature
 from seatrial.harness.output.report.summary import FaultCounts, RunSummary
-from seatrial.harness.trial.settings.sizing import omitted_minorities
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.script import Fidelity, Script
@@ -157,12 +155,6 @@ def test_only_a_drawn_trial_counts_with_a_fault_that_had_no_effect(kills):
     ) and doubt.text in verification.describe()
 
 
-@pytest.mark.parametrize(("anomaly", "answer"), [("request-hangs", "cannot tell"), ("lost-write", "fixed")])
-def test_a_finding_that_recurs_as_a_warning_is_not_fixed(anomaly, answer):
-    bench = passing_with(lambda _: {"edition_warnings": (Problem(signature=Signature("request-hangs"), message="m"),)})
-    assert verify(SCRIPT, Reproduction(4, 4), bench, anomalies=[anomaly]).answer == answer
-
-
 @pytest.mark.parametrize("kind", [OmissionKind.ASSUMPTION, OmissionKind.FIELD])
 @pytest.mark.parametrize(("was_omitted", "period", "answer"), [(0, 1, "cannot tell"), (1, 1, "fixed"), (0, 2, "fixed")])
 def test_a_check_that_only_the_failing_runs_made_is_missed(kind, was_omitted, period, answer):
@@ -179,10 +171,3 @@ def test_repeating_a_short_script_does_not_make_up_for_refused_requests(acknowle
     before = Reproduction(4, 4, {CountKind.ACKNOWLEDGED: {"write": 8}, CountKind.REQUESTED: {"write": 8}})
     counts = Count(CountKind.ACKNOWLEDGED, "write", acknowledged), Count(CountKind.REQUESTED, "write", sent)
     assert verify(SCRIPT, before, passing_with(lambda _: {"established": counts})).answer == answer
-
-
-def test_episodes_that_need_an_edition_do_not_stand_against_the_fix_of_an_older_finding():
-    driver = systems.by_name("builtin", None, {})
-    driver.edition = None
-    (omission,) = omitted_minorities(structs.replace(SCRIPT, load_shape="bursts"), driver)
-    assert verify(SCRIPT, OFTEN, passing_with(lambda _: {"not_tested": (omission,)})).answer is Answer.FIXED

@@ -111,7 +111,7 @@ def _has_stored_fault_durations(trial: Trial, from_file: Trial) -> bool:
 
     They do if the settings from which the faults are planned are unchanged, apart from the seed.
     """
-    if from_file.format is None:
+    if from_file.format is None or from_file.tunables is None:  # A run that plans faults also stores its tunables.
         return False
     return replace(from_file, seed=trial.seed).plan_inputs == trial.plan_inputs
 

@@ -84,7 +84,8 @@ def _is_from_earlier_run(stored: Mapping[str, Any]) -> bool:
 def _implied_fields(stored: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields that keep the meaning of an earlier run's trial."""
     fields: dict[str, Any] = {}
-    if stored.get("faults") and stored.get("tunables") is None:  # The first planner picked none.
+    was_planned = stored.get("faults") and (stored.get("planner") or stored.get("format") is None)
+    if was_planned and stored.get("tunables") is None:  # The first planner picked none.
         fields["tunables"] = {}
     if generated := stored.get("generated"):
         fields["generated"] = {**generated, "plan": _without_obligations(generated.get("plan", ()))}
