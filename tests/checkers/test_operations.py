@@ -4,8 +4,6 @@ import msgspec
 import pytest
 from tests.harness.trial.judge.records import fault, history
 
-from seatrial.checkers.answers.anomalies import warnings_of
-from seatrial.checkers.answers.criteria import Policy
 from seatrial.checkers.answers.log import (
     Change,
     Controlled,
@@ -20,8 +18,9 @@ from seatrial.checkers.answers.log import (
     Surveyed,
     SurveyKind,
 )
+from seatrial.checkers.answers.surveys import ATTEMPTS
 from seatrial.checkers.base import Evidence
-from seatrial.checkers.operations import Operations, OperationsRecord
+from seatrial.checkers.operations import POLICY, Operations, OperationsRecord
 from seatrial.checkers.problems import Omission
 from seatrial.history import FaultEvent, History
 
@@ -35,9 +34,12 @@ OLD, NEW = {"size": 1}, {"size": 2}
 REFUSED, DISCONNECTED = Failure.REFUSED, Failure.DISCONNECTED
 KILL = FaultEvent(time_ns=50, type="inject", id=0, fault="kill", description="")
 BROKEN = object()  # an error that no standby gives, such as the status 500
+LEADER, FOLLOWER = object(), object()  # a refusal in this role, if only the leader must serve
 
 
 def reply(node, value):
+    if value in (LEADER, FOLLOWER):
+        return Reply((node,), failure=REFUSED, error="no", must_serve=value is LEADER)
     if value is BROKEN:
         return Reply((node,), failure=REFUSED, error="HTTP 500", is_broken=True)
     return Reply((node,), failure=value, error="no") if isinstance(value, Failure) else Reply((node,), value)
@@ -48,21 +50,20 @@ def reading(key, time, values, read="get"):
     return Reading(Question(read, key), time, tuple(replies))
 
 
-def survey(*values, at=100, lasting=PATIENCE, unused=(None, None), purpose=SurveyKind.CHECK):
+def survey(*values, at=100, lasting=PATIENCE, unused=(None, None), purpose=SurveyKind.CHECK, attempts=ATTEMPTS):
     """Return a survey in which two nodes give these replies about one object for some time."""
+    is_refused = any(reply(1, value).failure is REFUSED for value in (*values, *unused))
     rounds = [(reading("n2", time, values), reading("n1", time, unused)) for time in (at, at + lasting)]
-    return [Survey(purpose, at, PATIENCE), *rounds[0], *rounds[1], Surveyed()]
+    return [Survey(purpose, at, PATIENCE), *rounds[0] * (attempts if is_refused else 1), *rounds[1], Surveyed()]
 
 
 def confirmed(*values, **how):
     return [*survey(*values, **how), *survey(*values, at=200, **how), Controlled(("n2",))]
 
 
-def checker_of(log, first=(OLD, OLD), survives=("kill",), declared=DECLARED, has_edition=True, **fields):
+def checker_of(log, first=(OLD, OLD), survives=("kill",), declared=DECLARED, policy=POLICY, **fields):
     log = [Change("put", "n2"), *survey(*first, at=0, purpose=SurveyKind.CALIBRATION), *log]
-    return Operations(
-        OperationsRecord(declared=declared, log=log, survives=survives, expects_replication=has_edition, **fields)
-    )
+    return Operations(OperationsRecord(declared=declared, log=log, survives=survives, policy=policy, **fields))
 
 
 def judged(log, **fields):
@@ -142,7 +143,7 @@ WITH_LIST = (*DECLARED, Declaration(name="list", reads=True, has_key=False))
 @pytest.mark.parametrize(("at_first", "anomalies"), [(OLD, ["unreadable-object"]), (REFUSED, [])])
 def test_a_read_without_a_key_must_keep_working_if_it_worked_from_the_start(at_first, anomalies):
     log = [Survey(SurveyKind.UNTOUCHED, 0), reading("n1", 0, [at_first], "list"), Surveyed(), Change("put", "n2")]
-    failures = [reading("n1", time, [REFUSED], "list") for time in (100, 110)]
+    failures = [reading("n1", time, [REFUSED], "list") for time in (*[100] * ATTEMPTS, 110)]
     log += [Survey(SurveyKind.CHECK, 100, PATIENCE), *failures, Surveyed()]
     found, omissions = judged(log, declared=WITH_LIST)
     assert found == anomalies
@@ -153,7 +154,7 @@ def test_a_read_without_a_key_must_keep_working_if_it_worked_from_the_start(at_f
 def test_a_read_without_a_key_need_not_work_if_it_has_stopped_before_any_fault(after_change, anomalies):
     log = [Survey(SurveyKind.UNTOUCHED, 0), reading("n1", 0, [OLD], "list"), Surveyed(), Change("put", "n2")]
     log += [Survey(SurveyKind.CALIBRATION, 20), reading("n1", 20, [after_change], "list"), Surveyed()]
-    failures = [reading("n1", time, [REFUSED], "list") for time in (100, 110)]
+    failures = [reading("n1", time, [REFUSED], "list") for time in (*[100] * ATTEMPTS, 110)]
     log += [Change("put", "n2"), Survey(SurveyKind.CHECK, 100, PATIENCE), *failures, Surveyed()]
     assert judged(log, declared=WITH_LIST)[0] == anomalies
 
@@ -167,7 +168,7 @@ def test_a_difference_has_been_seen_whether_or_not_it_is_confirmed(log, has_seen
     assert checker_of(log).comparison.has_seen_difference() is has_seen
 
 
-def test_a_node_that_refuses_one_read_for_every_key_fails_only_under_the_edition():
+def test_a_node_that_refuses_one_read_for_every_key_fails():
     log = [*survey(OLD, REFUSED, unused=(None, REFUSED))[:-1], reading("n1", 110, (OLD, OLD), "list"), Surveyed()]
     assert judged(log, declared=WITH_LIST)[0] == ["unreplicated-change"]
 
@@ -200,81 +201,67 @@ def test_a_change_that_is_no_longer_accepted_after_a_fault_is_named(last):
         ([(7, "leads"), (8, "no"), (9, "no")], [(7, "no"), (8, "leads"), (9, "no")], "list-rearranged"),
     ],
 )
-def test_row_numbers_and_roles_that_move_within_a_list_fail_only_under_the_edition(before, after, anomaly):
+def test_row_numbers_and_roles_that_move_within_a_list_have_their_own_anomaly(before, after, anomaly):
     old, new = ({"rows": [dict(zip("xyz", row, strict=False)) for row in rows]} for rows in (before, after))
     assert judged(confirmed(new, new), first=(old, old))[0] == [anomaly]
 
 
-@pytest.mark.parametrize(
-    ("before", "after", "anomaly"),
-    [
-        ([(0, 10), (1, 20)], [(0, 20), (1, 10)], "list-rearranged"),
-        ([("1", 10), ("2", 20)], [("1", 20), ("2", 10)], "list-rearranged"),
-        ([(2, 10.5), (1, 20.5)], [(2, 20.5), (1, 10.5)], "list-rearranged"),
-        ([(0, 10), (1, 20)], [(0, 20), (1, 30)], "answer-changed"),
-        ([("a", 10), ("b", 20)], [("a", 20), ("b", 10)], "answer-changed"),
-        ([(0, "a", 10), (1, "b", 20)], [(0, "a", 20), (1, "b", 10)], "answer-changed"),
-    ],
-)
-def test_without_an_edition_numbered_rows_may_come_in_any_order(before, after, anomaly):
-    old, new = ({"rows": [dict(zip("xyz", row, strict=False)) for row in rows]} for rows in (before, after))
-    assert judged(confirmed(new, new), first=(old, old), has_edition=False)[0] == [anomaly]
-    between_nodes = anomaly.replace("answer-changed", "different-answers")
-    assert judged(survey(old, new), first=(old, old), has_edition=False)[0] == [between_nodes]
+def messages_of(log, **fields):
+    return [one.message for one in checker_of(log, **fields).check(Evidence(history=History())).anomalies]
 
 
-@pytest.mark.parametrize(
-    ("log", "anomaly"),
-    [
-        (survey(OLD, REFUSED), "unreplicated-change"),
-        (survey(OLD, DISCONNECTED), "unreplicated-change"),
-        (confirmed(REFUSED, REFUSED), "unreadable-object"),
-    ],
-)
-def test_without_an_edition_an_object_is_unreadable_only_if_no_node_shows_it(log, anomaly):
-    assert judged(log, has_edition=False)[0] == [anomaly]
+@pytest.mark.parametrize(("error", "anomalies"), [(BROKEN, ["unreadable-object"]), (REFUSED, [])])
+def test_a_node_that_answers_for_no_key_must_decline_the_read(error, anomalies):
+    assert judged(survey(OLD, error, unused=(None, error)))[0] == anomalies
 
 
-@pytest.mark.parametrize("has_edition", [False, True])
-def test_a_replica_that_fails_for_its_data_fails_in_every_edition(has_edition):
-    assert judged(survey(OLD, BROKEN), has_edition=has_edition)[0] == ["unreadable-object"]
-
-
-@pytest.mark.parametrize(
-    ("policy", "error", "anomalies", "warnings"),
-    [
-        (Policy.DECLARED_WITH_HEADERS, BROKEN, ["unreadable-object"], []),
-        (Policy.DECLARED_WITH_HEADERS, REFUSED, [], []),
-        (Policy.DECLARED, BROKEN, [], ["unreadable-object"]),
-        (Policy.LEARNED, BROKEN, [], ["unreadable-object"]),
-        (Policy.LEARNED, REFUSED, [], []),
-    ],
-)
-def test_from_edition_0_9_a_node_that_answers_for_no_key_must_decline_the_read(policy, error, anomalies, warnings):
-    log = survey(OLD, error, unused=(None, error))
-    assert judged(log, policy=policy)[0] == anomalies
-    warned = list(warnings_of(checker_of(log, policy=policy).comparison, 0))
-    assert [one.name for one in warned] == warnings
-    assert all('add edition = "0.9"' in one.message for one in warned)
-
-
-@pytest.mark.parametrize("error", [BROKEN, DISCONNECTED])
-def test_without_an_edition_the_error_of_one_node_does_not_convict_another_that_declines(error):
-    log = survey(OLD, REFUSED, error, unused=(None, None, error))
-    assert judged(log, first=(OLD, OLD, OLD), has_edition=False)[0] == ["unreplicated-change"]
-
-
-def test_without_an_edition_a_node_may_begin_to_fail_for_every_key_during_a_check():
+def test_a_node_may_not_begin_to_fail_for_every_key_during_a_check():
     start, *rest = survey(OLD, BROKEN, unused=(None, BROKEN))
-    log = [start, reading("n1", 99, (None, None)), *rest]
-    assert judged(log, has_edition=False)[0] == ["unreplicated-change"]
-    assert judged(log)[0] == ["unreadable-object"]
+    assert judged([start, reading("n1", 99, (None, None)), *rest])[0] == ["unreadable-object"]
 
 
-def test_the_warning_of_a_failing_node_does_not_name_a_standby():
-    log = survey(OLD, REFUSED, BROKEN, unused=(None, REFUSED, BROKEN))
-    (warning,) = warnings_of(checker_of(log, first=(OLD, OLD, OLD)).comparison, 0)
-    assert "node 3" in warning.message and "HTTP 500" in warning.message and "nodes 2" not in warning.message
+def test_the_failure_of_one_node_does_not_name_a_standby_beside_it():
+    (message,) = messages_of(survey(OLD, REFUSED, BROKEN, unused=(None, REFUSED, BROKEN)), first=(OLD, OLD, OLD))
+    assert "node 3 failed to answer (HTTP 500)" in message
+
+
+@pytest.mark.parametrize(
+    ("log", "anomalies"),
+    [
+        (survey(OLD, FOLLOWER), []),
+        (survey(LEADER, OLD), ["unreadable-object"]),
+        (survey(LEADER, OLD, unused=(LEADER, None)), ["unreplicated-change"]),
+        (confirmed(LEADER, FOLLOWER), ["unreadable-object"]),
+        (confirmed(FOLLOWER, FOLLOWER), ["unreadable-object"]),
+    ],
+    ids=["a follower", "the leader", "the leader for every key", "every node", "every node without a leader"],
+)
+def test_if_only_the_leader_serves_only_a_follower_may_decline_a_read(log, anomalies):
+    assert judged(log)[0] == anomalies
+
+
+@pytest.mark.parametrize(("error", "keys"), [(REFUSED, ["serves"]), (BROKEN, ["refused"]), (LEADER, [])])
+def test_a_refusal_by_one_node_names_the_key_that_describes_a_standby(error, keys):
+    (message,) = messages_of(survey(OLD, error))
+    assert [key for key in ("serves", "refused") if key in message] == keys
+
+
+@pytest.mark.parametrize("policy", ["", "learned", "named", "declared"])
+@pytest.mark.parametrize(
+    ("log", "validity"),
+    [
+        (survey(OLD, OLD), "VALID"),
+        (survey(NEW, NEW), "UNKNOWN"),
+        ([Change("put", "n2"), *survey(OLD, REFUSED, lasting=1, attempts=1)], "UNKNOWN"),
+        (confirmed(NEW, NEW), "INVALID"),
+        (survey(OLD, BROKEN, attempts=1), "INVALID"),
+    ],
+    ids=["no difference", "no twin", "no wait", "with a twin", "a lasting error"],
+)
+def test_a_log_of_other_rules_is_unknown_if_it_lacks_the_evidence_for_a_difference(policy, log, validity):
+    verdict = checker_of(log, policy=policy).check(Evidence(history=History()))
+    assert verdict.validity.name == validity
+    assert ("the stored run lacks the evidence" in verdict.reason) == (validity == "UNKNOWN")
 
 
 def test_the_node_that_serves_an_object_may_change():
@@ -294,7 +281,7 @@ def test_the_conclusions_that_an_earlier_release_stored_still_count():
     verdict = checker.check(evidence)
     assert (verdict.anomalies[0].message, verdict.examined) == ("lost", 3)
     assert [entry.text for entry in checker.account(evidence, verdict)] == ["not compared: age of get"]
-    assert "does not claim to survive" in checker.checks(evidence)[-1].objection()
+    assert "does not claim to survive" in checker.checks(evidence)[-1].obstacle()
 
 
 @pytest.mark.parametrize(("later", "is_checked"), [([], False), ([Faulted(1)], False), (survey(OLD, OLD), True)])

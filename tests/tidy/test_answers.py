@@ -1,7 +1,6 @@
 """The comparison of answers keeps its boundary, and its design page describes it."""
 
 import ast
-import re
 
 from tests.tidy.test_tidy import MODULES, SOURCE, is_within, name_of, nodes_of, nowhere
 
@@ -24,12 +23,6 @@ def test_other_packages_only_add_entries_to_a_comparison_and_ask_whether_it_has_
 
     attributes = [(path, node) for path in USERS for node in nodes_of(path) if isinstance(node, ast.Attribute)]
     assert {node.attr for _, node in attributes if is_comparison(node.value)} == {"add", "has_seen_difference"}
-
-
-def test_only_the_criteria_and_the_stored_record_name_a_policy():
-    paths = [*USERS, *(SOURCE / "checkers/answers").glob("*.py")]
-    naming = {name_of(path) for path in paths if re.search(r"\bPolicy\b", path.read_text())}
-    assert naming == {f"{PACKAGE}.criteria", "checkers.operations"}
 
 
 def test_the_design_page_defines_each_exported_class_and_each_excuse():

@@ -182,7 +182,7 @@ class Operations:
 
     def _allowed(self, evidence: Evidence) -> set[str]:
         """Return the anomalies that are no damage, because the system does not claim to survive the run's faults."""
-        return {ANSWER_CHANGED} if self.survival(evidence).objection() else set()
+        return {ANSWER_CHANGED} if self.survival(evidence).obstacle() else set()
 
     def _hang(self, repetition: Repetition) -> Anomaly:
         node, operation = repetition.node, repetition.operation
@@ -197,7 +197,7 @@ class Operations:
         for sentence in self.record.ignored:
             yield Omission(f"not compared: {sentence}", OmissionKind.FIELD)
         yield from account.of_fields(self.comparison)
-        if not self.survival(evidence).objection():
+        if not self.survival(evidence).obstacle():
             yield from account.across_faults(self.comparison, evidence.faults, self.record.origin_ns)
         yield from account.undecided(self.comparison)
         yield from self._unrepeated()
@@ -261,7 +261,7 @@ class ComparedDespiteQueue:
     def check(self, evidence: Evidence) -> Verdict:
         operations, findings = self.operations, Findings(self.name)
         doubt = account.doubt_of_queue(operations.comparison, evidence.faults, operations.record.origin_ns)
-        if doubt and not operations.survival(evidence).objection():
+        if doubt and not operations.survival(evidence).obstacle():
             findings.undecided.append(doubt)
         _, recalled = account.totals(operations.comparison)
         return replace(findings.verdict({"recalled": recalled}), examined=recalled)

@@ -42,7 +42,7 @@ def commonest_error(counts: Mapping[str, int]) -> str:
     return max(totals, key=totals.__getitem__, default="")
 
 
-def account_of_steps(steps: Iterable[ReplayedStep], _: object = None) -> Iterator[Count | Omission]:
+def account_of_steps(steps: Iterable[ReplayedStep]) -> Iterator[Count | Omission]:
     """Yield the counts by which a search decides whether some trial has tested each step."""
     for step in steps:
         subject = f"{step.operation} in line {step.line} of the recording"

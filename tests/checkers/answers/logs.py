@@ -2,7 +2,6 @@
 
 from seatrial.checkers.answers import log
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.criteria import COMPARES_HEADERS
 from seatrial.checkers.answers.log import UNUSED_KEY, Declaration, Failure, Question, Reply, SurveyKind
 from seatrial.checkers.answers.rules import Replies
 from seatrial.checkers.answers.surveys import ATTEMPTS
@@ -25,9 +24,9 @@ def rows(*values, **fields):
 class Log:
     """The log of one node, whose reads return `missing` for a missing object. Further declarations replace others."""
 
-    def __init__(self, *declared, criteria=COMPARES_HEADERS, missing=None):
+    def __init__(self, *declared, missing=None):
         by_name = {one.name: one for one in (*DECLARED, *declared)}
-        settings = log.RunSettings(declared=by_name, criteria=criteria, has_cohort=True, is_alone=True)
+        settings = log.RunSettings(declared=by_name, has_cohort=True, is_alone=True)
         self.comparison, self.entries, self.now_ns, self._episodes = Comparison(settings), [], 0, 0
         self.read({UNUSED_KEY: missing}, SurveyKind.UNTOUCHED)
 

@@ -12,9 +12,7 @@ from tests.harness.trial.live.test_expiring_objects import Tables
 from tests.harness.trial.live.test_twins import CREATE, FLAG, SEQUENCES, append, trial
 
 from seatrial.api import Failed, operation
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers import excuses
-from seatrial.checkers.answers.criteria import CRITERIA, Policy
 from seatrial.checkers.answers.sequences import ChangeSequence, Step, Timing
 from seatrial.checkers.assumed import check_if_assumed
 from seatrial.checkers.base import Validity
@@ -26,8 +24,6 @@ from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.verdict import decided
 
 START_S = 1000  # in virtual time
-EARLIER = {"edition": Edition.V0_7}
-NAMED = {"policy": Policy.NAMED}
 
 
 def shelves(*habits, kind=DeclaredStore, lines=(), **settings):
@@ -39,19 +35,19 @@ def shelves(*habits, kind=DeclaredStore, lines=(), **settings):
     return run
 
 
-def journals(*habits, kind=Journals, sequences=SEQUENCES, if_sound="", policy=Policy.LEARNED):
+def journals(*habits, kind=Journals, sequences=SEQUENCES, if_sound=""):
     def run(damage):
         store = JournalStore(damage or if_sound, *habits)
-        store.client_class, store.policy = lambda: kind, policy
+        store.client_class = lambda: kind
         store.run(trial("kill", sequences=sequences))
         return store.record, store.evidence
 
     return run
 
 
-def documents(*habits, if_sound="", ignore=(), edition=Edition.V0_9, nodes=1):
+def documents(*habits, if_sound="", ignore=(), nodes=1):
     def run(damage):
-        record = record_of(Documents(case_of(damage or if_sound, *habits, edition=edition, nodes=nodes), ignore=ignore))
+        record = record_of(Documents(case_of(damage or if_sound, *habits, nodes=nodes), ignore=ignore))
         return record.observed.claims.operations, record.evidence
 
     return run
@@ -80,6 +76,22 @@ class ListingStandby(DeclaredStore):
         if client.node.id == 2 and self._restarts:
             raise Failed("this is a standby")
         return await super().describe(client, key)
+
+
+class Following(DeclaredStore):
+    """Only node 1 must serve. After a restart, node 2 declines to show a shelf. The damage is that node 1 does."""
+
+    def __init__(self, case):
+        super().__init__(case)
+        self.driver.serves = "leader"
+
+    async def leader(self):
+        return 1
+
+    def _answer(self, node, key, shelf):
+        if self._restarts and node == (1 if self.case.damage else 2):
+            raise Failed("this is a standby")
+        return super()._answer(node, key, shelf)
 
 
 class LateShelves(DeclaredStore):
@@ -188,25 +200,23 @@ STORES = {  # with the damage
     "ignored-status": (shelves(kind=ListingStandby, nodes=2, **line('ignore = ["http_status"]')), "unreadable"),
     "unpredictable": (journals(kind=Caching, sequences=AUDITS), "reuses-ids"),
     "rounding": (shelves(kind=with_field(total_of)), "a wrong total"),
-    "any-order": (shelves("hash-order", **EARLIER), "mixes-up"),
-    "any-header": (documents(if_sound="resets-type", edition=Edition.V0_8), "loses-row"),
     "other-content": (documents("counts-restarts", ignore=["restarts"]), "resets-type"),
     "etag-of-node": (documents("own-etags", nodes=2), "resets-etag"),
     "serves-no-reads": (shelves(kind=Standby, nodes=2), "one-unreadable"),
-    "varies": (shelves("node-names", nodes=2, **EARLIER), "one-loses-item"),
-    "local": (shelves(kind=with_field(time_of_loading), nodes=2, edition=Edition.BASE), "resets-counter"),
-    "drifts": (shelves("coarse-clock", **EARLIER), "resets-counter"),
-    "regrouped": (shelves("leader-flags", nodes=2, **EARLIER), "mixes-up"),
-    "late-field": (shelves("refresh", **EARLIER), "resets-counter"),
-    "undeclared-expiry": (shelves("undeclared-expiry", kind=BriefLeases, objects=7, **EARLIER), "forgets"),
-    "read-too-soon": (shelves("late-list", episode=1, **NAMED), "list-lost"),
+    "follower": (shelves(kind=Following, nodes=2), "the leader declines"),
+    "varies": (shelves("node-names", nodes=2), "one-loses-item"),
+    "local": (shelves(kind=with_field(time_of_loading), nodes=2), "resets-counter"),
+    "drifts": (shelves("coarse-clock"), "resets-counter"),
+    "regrouped": (shelves("leader-flags", nodes=2), "mixes-up"),
+    "undeclared-expiry": (shelves("undeclared-expiry", kind=BriefLeases, objects=7), "forgets"),
+    "read-too-soon": (shelves("late-list", episode=1), "list-lost"),
     "arrived-late": (shelves(kind=with_field(second_row)), "loses-item"),
-    "appeared-late": (shelves(kind=LateShelves, **EARLIER), "forgets"),
-    "same-drift": (shelves(kind=with_field(sweep_of), **EARLIER), "resets-counter"),
+    "appeared-late": (shelves(kind=LateShelves), "forgets"),
+    "same-drift": (shelves(kind=with_field(sweep_of)), "resets-counter"),
     "expired": (shelves("declared-expiry", kind=BriefLeases, objects=7), "forgets"),
     "aged": (shelves(kind=BriefRows, objects=12), "garbles-rows"),
     "fails-while-expiring": (shelves("optional-ttl", kind=Removing), "fails until it expires"),
-    "order-of-response": (journals(kind=Listing, sequences=AUDITS, policy=Policy.DECLARED), "reuses-ids"),
+    "order-of-response": (journals(kind=Listing, sequences=AUDITS), "reuses-ids"),
     "varies-between-objects": (journals("random-ids"), "reuses-ids"),
     "skipped-ids": (journals(if_sound="skips-ids", sequences=SEQUENCES[:1]), "change-duplicates"),
     "partial-result": (journals(kind=Batching, sequences=FILLS), "race-wipes"),
@@ -216,19 +226,22 @@ STORES = {  # with the damage
 }
 
 
+ROWS = list(STORES)
+OF_HABITS = (*ROWS[ROWS.index("varies") : ROWS.index("expired")], "not-recurring")  # UNKNOWN until they are declared
+
+
 def outcome_of(run, damage=""):
     """Return the verdict with the number of undecided differences, and the rows that were applied."""
     record, evidence = run(damage)
     checker = Operations(record)
-    verdict = check_if_assumed(checker, evidence, Edition.V0_7 if record.expects_replication else Edition.BASE).verdict
+    verdict = check_if_assumed(checker, evidence).verdict
     omissions = (one for one in checker.account(evidence, verdict) if isinstance(one, Omission))
     undecided = sum(one.kind is OmissionKind.CHECK for one in omissions)
     return (verdict.validity, undecided), {use.partition(":")[0] for use in verdict.stats.get(EXCUSED, ())}
 
 
-def test_every_row_has_its_stores_and_every_withheld_excuse_is_a_row():
+def test_every_row_has_its_stores():
     assert list(STORES) == [row.name for row in excuses.EXCUSES]
-    assert {name for criteria in CRITERIA.values() for name in criteria.withheld_excuses} <= STORES.keys()
 
 
 @pytest.mark.slow
@@ -237,7 +250,7 @@ def test_every_row_has_its_stores_and_every_withheld_excuse_is_a_row():
 def test_a_sound_store_needs_the_excuse(name, monkeypatch):
     run, _ = STORES[name]
     (validity, undecided), applied = outcome_of(run)
-    assert validity is (Validity.UNKNOWN if name in ("arrived-late", "not-recurring") else Validity.VALID)
+    assert validity is (Validity.UNKNOWN if name in OF_HABITS else Validity.VALID)
     assert name in applied
     monkeypatch.setattr(excuses, "EXCUSES", [row for row in excuses.EXCUSES if row.name != name])
     assert outcome_of(run)[0] > (validity, undecided)

@@ -3,7 +3,6 @@
 import pytest
 from tests.checkers.answers.logs import Log, rows
 
-from seatrial.checkers.answers.criteria import COMPARES_HEADERS, DECLARES_HABITS, NAMED_SYSTEM
 from seatrial.checkers.answers.log import (
     UNUSED_KEY,
     Declaration,
@@ -207,15 +206,6 @@ def test_a_read_that_fails_is_not_the_end_of_a_twin(failure, outages, last, expe
     assert outcome(log) == expected
 
 
-@pytest.mark.parametrize(("unused", "expected"), [(None, EXCUSED), (REFUSED, UNDECIDED)])
-def test_before_edition_0_9_a_refusal_of_the_twin_alone_is_its_end(unused, expected):
-    log = suspected(rows(1), None, criteria=DECLARES_HABITS)
-    add_twin(log)
-    age(log, {0: rows(1)})
-    age(log, dict.fromkeys((8, 9, 10), REFUSED), **{UNUSED_KEY: unused})
-    assert outcome(log) == expected
-
-
 @pytest.mark.parametrize(
     ("error", "expected"),
     [(REFUSED, EXCUSED), (Reply((1,), failure=REFUSED, error="busy"), UNDECIDED), (TIMED_OUT, UNDECIDED)],
@@ -340,45 +330,20 @@ def test_a_twin_is_not_read_while_its_lost_original_was_not(after, age_s, rests)
 
 @pytest.mark.parametrize(("twin_error", "is_excused"), [("no", True), ("other", False)])
 def test_only_the_same_error_of_a_twin_excuses_errors_before_an_expiry(twin_error, is_excused):
-    log = suspected(rows(1), REFUSED, criteria=DECLARES_HABITS)
+    log = suspected(rows(1), REFUSED)
     (mismatch,) = log.comparison.expiries.mismatches()
     add_twin(log)
     age(log, {0: rows(1), 3: Reply((1,), failure=REFUSED, error=twin_error)})
     assert log.comparison.expiries.excuses_errors(mismatch) == is_excused
 
 
-@pytest.mark.parametrize(
-    ("how", "twin", "is_confirmed", "expected"),
-    [
-        ({}, {0: rows(1), 7.1: rows(1)}, True, FOUND),
-        ({}, {0: rows(1), 7.1: rows(1)}, False, UNDECIDED),
-        ({"age_s": 121}, {0: rows(1), 130: rows(1)}, True, UNDECIDED),
-        ({"changes": ("lease", "add"), "gap_s": 2}, {0: rows(1), 8.9: rows(1)}, True, UNDECIDED),
-        ({"changes": ("lease", "add"), "gap_s": 2}, {0: rows(1), 9.1: rows(1)}, True, FOUND),
-        ({"changes": ("lease", "add"), "gap_s": 2}, {0: rows(1, 2), 9.1: rows(1, 2)}, True, UNDECIDED),
-        ({"changes": ("lease", "add"), "gap_s": 0.9}, {0: rows(1, 2), 9.1: rows(1, 2)}, True, FOUND),
-        ({"changes": ("lease", "add"), "gap_s": 2}, {0: rows(1, id=7), 9.1: rows(1, id=7)}, True, FOUND),
-        ({"changes": ("lease", "lease"), "gap_s": 2}, {0: rows(1), 9.1: rows(1)}, True, UNDECIDED),
-    ],
-)
-def test_a_twin_that_gets_its_changes_at_once_proves_less(how, twin, is_confirmed, expected):
-    log = suspected(rows(1, id=2), rows(id=2), criteria=NAMED_SYSTEM, **how)
-    if is_confirmed:
-        log.read({"n2": rows(id=2)})
-    assert decided(log, twin, changes=how.get("changes", ("lease",))) == expected
+def test_twins_also_decide_an_object_that_has_appeared():
+    assert suspected(None, rows(1)).comparison.expiries.keys
 
 
-@pytest.mark.parametrize(("criteria", "is_suspect"), [(COMPARES_HEADERS, True), (NAMED_SYSTEM, False)])
-def test_only_twins_of_the_same_age_decide_an_object_that_has_appeared(criteria, is_suspect):
-    assert bool(suspected(None, rows(1), criteria=criteria).comparison.expiries.keys) == is_suspect
-
-
-@pytest.mark.parametrize(
-    ("criteria", "volatile", "was_read"),
-    [(NAMED_SYSTEM, (), True), (COMPARES_HEADERS, ("*",), True), (COMPARES_HEADERS, (), False)],
-)
-def test_a_changed_object_may_be_missing_if_no_twin_could_show_a_loss(criteria, volatile, was_read):
-    log = Log(Declaration(name="get", reads=True, volatile=volatile), criteria=criteria)
+@pytest.mark.parametrize(("volatile", "was_read"), [(("*",), True), ((), False)])
+def test_a_changed_object_may_be_missing_if_no_twin_could_show_a_loss(volatile, was_read):
+    log = Log(Declaration(name="get", reads=True, volatile=volatile))
     log.change("lease", "n2")
     if was_read:
         log.read({"n2": rows(1)})

@@ -1,8 +1,7 @@
-"""The one decision on whether a difference is harmless, for each declaration, habit and policy."""
+"""The one decision on whether a difference is harmless, for each declaration and habit."""
 
 import pytest
 
-from seatrial.checkers.answers.criteria import CRITERIA, Policy
 from seatrial.checkers.answers.excuses import Excuses
 from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, Reason, is_among, listed
@@ -10,9 +9,8 @@ from seatrial.checkers.answers.log import Change, Declaration, Question
 from seatrial.checkers.answers.written import Written
 
 
-def habits_of(policy=Policy.DECLARED, written=None, **declared):
-    read, criteria = Declaration(name="get", reads=True, **declared), CRITERIA[policy]
-    return Habits(read, criteria, written or Written(), Excuses(criteria).apply)
+def habits_of(written=None, **declared):
+    return Habits(Declaration(name="get", reads=True, **declared), written or Written(), Excuses().apply)
 
 
 def having(reason, path="a", seconds=0, **settings):
@@ -37,12 +35,10 @@ def omitted(habits):
     return [omission.subject for omission in habits.omissions()]
 
 
-@pytest.mark.parametrize("policy", Policy)
-def test_a_read_begins_without_habits(policy):
-    assert omitted(habits_of(policy)) == [] and habits_of(policy).is_served_by_all
+def test_a_read_begins_without_habits():
+    assert omitted(habits_of()) == [] and habits_of().is_served_by_all
 
 
-@pytest.mark.parametrize("policy", Policy)
 @pytest.mark.parametrize(
     ("reason", "is_ignored", "is_ignored_over_time", "subject"),
     [
@@ -52,21 +48,17 @@ def test_a_read_begins_without_habits(policy):
         (Reason.REGROUPED, False, True, ["get: regrouped a"]),
     ],
 )
-def test_a_habit_removes_only_its_own_path_and_is_listed(policy, reason, is_ignored, is_ignored_over_time, subject):
-    habits = having(reason, policy=policy)
+def test_a_habit_removes_only_its_own_path_and_is_listed(reason, is_ignored, is_ignored_over_time, subject):
+    habits = having(reason)
     assert (habits.is_ignored("a"), habits.is_ignored_over_time("a")) == (is_ignored, is_ignored_over_time)
     assert not habits.is_ignored_over_time("b")
     assert omitted(habits) == subject
 
 
-@pytest.mark.parametrize("policy", Policy)
-def test_only_an_earlier_edition_excuses_a_written_field_or_one_that_arrives_late(policy):
-    is_earlier = policy is Policy.LEARNED
-    assert having(Reason.VARIES, policy=policy, written=with_written_a()).is_ignored("a") is is_earlier
-    late = having(Reason.SETTLES, seconds=3, policy=policy, settles_within=1)
-    assert late.is_ignored_over_time("a") is is_earlier
-    assert (late.settling_ns, late.waiting_ns) == (3 * 10**9, (1 if is_earlier else 3) * 10**9)
-    assert omitted(late) == ["get: drifting a"] * is_earlier
+def test_no_habit_excuses_a_written_field_or_one_that_arrives_late():
+    assert not having(Reason.VARIES, written=with_written_a()).is_ignored("a")
+    late = having(Reason.SETTLES, seconds=3, settles_within=1)
+    assert (late.is_ignored_over_time("a"), late.settling_ns, omitted(late)) == (False, 3 * 10**9, [])
 
 
 def test_the_slowest_arrival_is_not_that_of_a_field_which_changes_all_the_time():
@@ -80,13 +72,12 @@ def test_the_slowest_arrival_is_not_that_of_a_field_which_changes_all_the_time()
     assert (habits.slowest_arrival, habits.settling_ns) == (None, 0)
 
 
-@pytest.mark.parametrize("policy", Policy)
-def test_no_habit_hides_that_an_object_is_gone(policy):
-    habits = having(Reason.SETTLES, EXISTENCE, policy=policy)
+def test_no_habit_hides_that_an_object_is_gone():
+    habits = having(Reason.SETTLES, EXISTENCE)
     habits.learn(Reason.DRIFTS, {EXISTENCE: "present and absent"}, "with time")
-    assert habits.appears_late and not habits_of(policy).appears_late
+    assert habits.appears_late and not habits_of().appears_late
     assert not habits.is_ignored_over_time(EXISTENCE)
-    assert omitted(having(Reason.SETTLES, EXISTENCE, policy=policy)) == ["get: appearing"]
+    assert omitted(having(Reason.SETTLES, EXISTENCE)) == ["get: appearing"]
 
 
 def test_an_expiry_covers_the_objects_with_all_its_changes():
@@ -112,14 +103,6 @@ def test_a_declaration_excuses_only_what_it_names(declared, paths, subjects):
     assert sorted(differing(habits, {"a": 1, "rows": [1, 2]}, {"a": 2, "rows": [2, 1]})) == paths
     assert habits.is_ignored_over_time("a") is ("ignore" in declared or "volatile" in declared)
     assert omitted(habits) == subjects
-
-
-@pytest.mark.parametrize(("declared", "noted"), [({}, ["rows[order]"]), ({"unordered": ("rows",)}, [])])
-def test_an_earlier_edition_only_notes_another_order(declared, noted):
-    habits = habits_of(Policy.LEARNED, ignore=("a",), **declared)
-    assert differing(habits, {"a": 1, "rows": [1, 2]}, {"a": 2, "rows": [2, 1]}) == []
-    assert list(habits.learned[Reason.ORDER]) == noted
-    assert differing(habits, {"rows": [1, 2]}, {"rows": [1, 3]}) == ["rows.*"]
 
 
 def test_a_written_float_must_be_exact_and_a_computed_one_need_not():
@@ -196,7 +179,7 @@ def test_a_field_names_its_node_if_each_node_has_its_own_value_for_all_objects(o
 
 @pytest.mark.parametrize("may_be_damage", [True, False])
 @pytest.mark.parametrize("was_shared", [True, False])
-@pytest.mark.parametrize("reason", [Reason.ORDER, Reason.DRIFTS])
+@pytest.mark.parametrize("reason", [Reason.LOCAL, Reason.DRIFTS])
 def test_a_field_that_nodes_agreed_on_is_not_excused_for_changing_after_a_fault(may_be_damage, was_shared, reason):
     habits = having(reason)
     habits.learn_node_names([answers("k1", "x", "x")] * was_shared)

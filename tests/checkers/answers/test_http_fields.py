@@ -1,14 +1,12 @@
-"""Headers must survive a fault from edition 0.9, and no advice names a status or a field that the client wrote."""
+"""Headers must survive a fault, and no advice names a status or a field that the client wrote."""
 
 import pytest
 from tests.harness.trial.live.generated_store import record_of
 from tests.harness.trial.live.http_store import Documents
 from tests.harness.trial.live.test_declared_stores import case_of, verdict_of
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.criteria import COMPARES_HEADERS
 from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.habits import Reason, is_among
 from seatrial.checkers.answers.http_fields import describe_same_content, header_at, is_status
@@ -29,8 +27,8 @@ from seatrial.harness.trial.judge.checking import Checks, judge
 HEADERS = {"resets-type": "content-type", "resets-etag": "etag"}
 
 
-def result_of(damage, edition=Edition.V0_9, **read):
-    return judge(record_of(Documents(case_of(damage, edition=edition), **read)), Checks())
+def result_of(damage, **read):
+    return judge(record_of(Documents(case_of(damage), **read)), Checks())
 
 
 @pytest.mark.slow
@@ -43,19 +41,8 @@ def test_a_header_must_survive_a_fault_unless_it_is_ignored(damage):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("edition", [Edition.V0_7, Edition.V0_8])
-@pytest.mark.parametrize("damage", HEADERS)
-def test_before_the_edition_a_changed_header_only_warns(damage, edition):
-    result = result_of(damage, edition)
-    (warning,) = result.warnings
-    assert (verdict_of(result), warning.signature.error) == ("VALID", f"describe: header:{HEADERS[damage]}")
-    assert Edition.V0_9.line in warning.message
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("edition", [Edition.V0_8, Edition.V0_9])
-def test_a_sound_store_passes_and_a_changed_body_is_one_finding(edition):
-    sound, damaged = result_of("", edition), result_of("loses-row", edition)
+def test_a_sound_store_passes_and_a_changed_body_is_one_finding():
+    sound, damaged = result_of(""), result_of("loses-row")
     assert (verdict_of(sound), sound.warnings, damaged.warnings) == ("VALID", [], [])
     assert [signature.error for signature in damaged.problems] == ["describe: rows"]
 
@@ -85,7 +72,7 @@ def mismatch_after(arguments, field):
 
     declared = {"PUT": Declaration(name="PUT"), "object": Declaration(name="object", reads=True)}
     log = [Change("PUT", "n2", arguments), Survey(SurveyKind.BASELINE, 0), reading(), Surveyed()]
-    comparison = Comparison(RunSettings(declared=declared, criteria=COMPARES_HEADERS), log)
+    comparison = Comparison(RunSettings(declared=declared), log)
     (mismatch,) = over_time(Replies(reading(**{field: 404}), 0), Replies(reading(), 0), comparison.habits["object"])
     return comparison, mismatch
 

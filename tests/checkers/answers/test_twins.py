@@ -5,7 +5,6 @@ from typing import NamedTuple
 import pytest
 from tests.checkers.answers.logs import Log, rows
 
-from seatrial.checkers.answers.criteria import LEARNS_HABITS
 from seatrial.checkers.answers.log import (
     ChangeOutcome,
     Declaration,
@@ -256,7 +255,7 @@ def test_a_field_that_a_check_has_reported_is_not_reported_again():
 
 @pytest.mark.parametrize(("of_reference", "errors"), [("a", {"get: term after a further change"}), ("old", set())])
 def test_a_field_that_differs_between_a_twin_and_an_older_object_is_not_compared(of_reference, errors):
-    log = Log(criteria=LEARNS_HABITS)
+    log = Log()
     respond(log, "n199", "create")
     log.read({"n199": {"term": of_reference}})
     live(log, "n200", Life(last={"term": "b"}), log.fault, SurveyKind.BASELINE)

@@ -1,7 +1,6 @@
 import pytest
 
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.criteria import CRITERIA, Policy
 from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.log import Change, Declaration, Question, Reading, RunSettings
 from seatrial.checkers.answers.recurrences import is_excusable
@@ -31,14 +30,13 @@ def test_a_field_with_many_values_of_its_own_equals_an_argument_by_chance(counts
 
 
 @pytest.mark.parametrize("request_", [{"json": {"row": {"price": 0.3}}}, {"body": '{"price": 0.3}'}])
-@pytest.mark.parametrize(("policy", "paths"), [(Policy.DECLARED, ["rows.*.price"]), (Policy.LEARNED, [])])
-def test_a_float_that_a_system_file_fixes_must_be_exact(request_, policy, paths):
+def test_a_float_that_a_system_file_fixes_must_be_exact(request_):
     operations = {"add": OperationTable(path="/{key}", **request_), "get": OperationTable(path="/{key}")}
     system = SystemFile(name="store", endpoints={"http": "{port}"}, operations=operations)
     declared = [one.declaration for one in operations_of(operations_client(system, None, []))]
     one, other = (Answer({"rows": [{"price": number}], "mean": number}, "n1") for number in (0.3, 0.1 + 0.2))
-    settings = RunSettings(declared={one.name: one for one in declared}, criteria=CRITERIA[policy])
-    assert list(Comparison(settings).habits["get"].compare(one, other)) == paths
+    settings = RunSettings(declared={one.name: one for one in declared})
+    assert list(Comparison(settings).habits["get"].compare(one, other)) == ["rows.*.price"]
 
 
 def test_a_double_in_a_command_counts_as_written():

@@ -49,7 +49,6 @@ def examine(store, tmp_path, capsys, monkeypatch):
     (tmp_path / "store.py").write_text(store)
     (file := tmp_path / "store.toml").write_text(f"""
         name = "store"
-        edition = "0.8"
         command = {json.dumps([sys.executable, "-I", "-S", "store.py", "{data_dir}", "{peer_host}"])}
         node_count = 1
         default_workloads = ["operations"]

@@ -186,22 +186,28 @@ def test_a_mistake_is_named(entry, message, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("edition", "refusals", "types"),
+    ("refusals", "types"),
     [
-        ("0.8", 2, [OpType.OK, OpType.OK]),
-        ("0.7", 2, [OpType.INFO, OpType.OK]),
-        pytest.param("0.8", 100, [OpType.FAIL, OpType.FAIL], marks=(pytest.mark.slow, pytest.mark.full)),
+        (2, [OpType.OK, OpType.OK]),
+        pytest.param(100, [OpType.FAIL, OpType.FAIL], marks=(pytest.mark.slow, pytest.mark.full)),
     ],
 )
-def test_a_throttled_read_is_retried_and_under_the_edition_a_change_too(edition, refusals, types, tmp_path):
+def test_a_throttled_read_or_change_is_retried(refusals, types, tmp_path):
     seen = []
 
     def respond(request):
         seen.append(request.method)
         return httpx.Response(429 if seen.count(request.method) <= refusals else 200, json={})
 
-    file = file_with(f'edition = "{edition}"\n{HTTP}', tmp_path)
+    file = file_with(HTTP, tmp_path)
     assert [completion.type for completion in outcomes(file, respond)] == types
+
+
+@pytest.mark.parametrize(("error", "is_declined"), [("passive", True), ("storage unavailable", False)])
+def test_a_read_is_declined_whatever_its_status_if_the_response_matches_refused(error, is_declined, tmp_path):
+    file = file_with(f'{HTTP}\n[client]\nrefused = "passive"\n', tmp_path)
+    _, read = outcomes(file, lambda request: httpx.Response(500, json={"error": error}))
+    assert (read.type, read.is_declined) == (OpType.FAIL, is_declined)
 
 
 def test_only_a_read_can_settle(tmp_path):

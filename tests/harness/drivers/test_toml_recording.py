@@ -7,7 +7,7 @@ from seatrial.checkers.answers.sequences import ChangeSequence, Step
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.operations.operations_workload import OperationsWorkload
 
-BASE = 'name = "s"\nedition = "0.8"\ncommand = ["true"]\nports = { peer = 7000 }\n'
+BASE = 'name = "s"\ncommand = ["true"]\nports = { peer = 7000 }\n'
 HTTP = 'endpoints = { http = "http://{peer_address}" }\n[recording]\nfile = "requests.jsonl"\nobject = "/{key}"\n'
 RESP = '[client]\nprotocol = "resp"\n'
 
@@ -24,7 +24,6 @@ def workload(tmp_path, text, *requests):
 @pytest.mark.parametrize(
     ("text", "error"),
     [
-        (BASE.replace("0.8", "0.7") + RESP, '[client] protocol requires edition 0.8 or later; write edition = "0.9"'),
         (BASE + RESP + 'port = "pear"', "there is no port 'pear'"),
         (BASE + RESP + 'python = "client.py:Client"', "needs exactly one of"),
         (BASE + '[client]\npassword = "a"', 'require protocol = "resp"'),

@@ -7,7 +7,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
 from typing import NamedTuple
 
-from seatrial.assumptions import Edition
 from seatrial.harness.cluster.node import Address
 from seatrial.harness.drivers.toml_operations import Responses
 from seatrial.harness.operations.recorded.http_slices import Rules, http_slices_of
@@ -78,10 +77,10 @@ def record(path, address, test, keys=None, router=None):
 class Replay:
     """The source of a recording whose objects are at /docs/{key}."""
 
-    def __init__(self, path, address, *, replays_logins=True, secrets=None, open_http=LeanHttp):
-        rules = Rules(("/docs/{key}",), replays_logins=replays_logins)
+    def __init__(self, path, address, *, secrets=None, open_http=LeanHttp):
+        rules = Rules(("/docs/{key}",))
         self.found = http_slices_of(path, rules)
-        self.source = HttpSource({}, path, rules, {}, Responses("", Edition.V0_8), secrets)
+        self.source = HttpSource({}, path, rules, {}, Responses(""), secrets)
         self._node, self._open_http = SimpleNamespace(id=1, http=f"http://{address}"), open_http
 
     def send(self, key, steps=None):

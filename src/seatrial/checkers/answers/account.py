@@ -16,6 +16,7 @@ from seatrial.fault_traits import Trait
 from seatrial.history import FaultEvent
 from seatrial.text.wording import plural
 
+_AS_OPTION: Final = "for a system without a file, use --option 'operations.NAME.KEY=VALUE'"
 _BECAUSE_OF_QUEUE: Final = (
     "because a change that was answered with 202 may still have been pending; declare settles_within in the reads"
 )
@@ -69,7 +70,7 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
     """
     harmless = {*allowed, *mild}
     if habits := list(describe_habits(comparison)):
-        yield f"some answers differ without a fault, so they were not compared: {'; '.join(habits)}"
+        yield f"some answers differ without a fault, so they were not compared: {'; '.join(habits)} ({_AS_OPTION})"
     if comparison.settings.may_lack_evidence:
         yield from _for_lack_of_evidence(comparison, allowed)
     elif comparison.survey.latest or comparison.decisions.suspects():  # A check that was cut short says so itself.
@@ -98,9 +99,8 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
 def _for_lack_of_evidence(comparison: Comparison, allowed: Collection[str]) -> Iterator[str]:
     """Yield each kind of difference for which a stored run has not made the readings or the twins that decide it."""
     summaries = {one.signature: summary_of(one) for one in comparison.undecided()}
-    summaries |= {
-        one: f"{key} differs from its twin ({one.error})" for one, key in comparison.twins.undecided().items()
-    }
+    for signature, key in comparison.twins.undecided().items():
+        summaries.setdefault(signature, f"{key} differs from its twin ({signature.error})")
     for signature, summary in summaries.items():
         if signature.anomaly not in allowed:
             yield f"not decided: {summary}, but the stored run lacks the evidence to confirm that; run its trial again"

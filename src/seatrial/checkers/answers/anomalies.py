@@ -13,7 +13,7 @@ from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.fields import Answer, describe_differences
 from seatrial.checkers.answers.habits import EXISTENCE
-from seatrial.checkers.answers.log import PREFIX, UNUSED_KEY
+from seatrial.checkers.answers.log import PREFIX, UNUSED_KEY, Failure
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     DIFFERENT_ANSWERS,
@@ -55,7 +55,8 @@ def anomalies_of(comparison: Comparison, origin_ns: int, script: str = "") -> It
                 by_paths.setdefault(frozenset(finding.mismatch.differences), finding)
             for finding in list(by_paths.values())[:LISTED_MAX]:
                 anomaly = _anomaly(finding, origin_ns)
-                message = anomaly.message + _note_on_queue(finding.mismatch) + _advice(finding.mismatch, comparison)
+                mismatch = finding.mismatch
+                message = anomaly.message + _note_on_queue(mismatch) + _advice(mismatch, comparison)
                 yield replace(anomaly, message=message, detail={**anomaly.detail, **shared})
 
 
@@ -72,10 +73,25 @@ def _note_on_queue(mismatch: Mismatch) -> str:
 
 def _advice(mismatch: Mismatch, comparison: Comparison) -> str:
     """Return the clause with the lines that would excuse a finding, or "". Other anomalies have their own advice."""
+    if mismatch.errors:
+        return _advice_on_standby(mismatch)
     if mismatch.signature.anomaly not in (ANSWER_CHANGED, DIFFERENT_ANSWERS):
         return ""
     lines = proposals.lines_of(proposals.for_mismatch(mismatch, comparison), comparison.settings.declared)
     return f"; if this is intended, add {' and '.join(map(str, lines))}" if lines else ""
+
+
+def _advice_on_standby(mismatch: Mismatch) -> str:
+    """Return the clause with the key that describes a standby, if a node refuses a read that another one answers."""
+    refusals = [one for one in mismatch.errors.values() if one.failure is Failure.REFUSED]
+    if not (refusals and mismatch.replies.answers) or any(one.must_serve for one in refusals):
+        return ""
+    if any(one.is_broken for one in refusals):
+        return (
+            "; if a standby gives this error, match it with refused under [client], or let a Python client "
+            'raise Failed("standby")'
+        )
+    return '; if only the leader must answer, set serves = "leader"'
 
 
 def describe_habits(comparison: Comparison) -> Iterator[str]:

@@ -105,6 +105,7 @@ class Reply(Struct, frozen=True, omit_defaults=True):
     Attributes:
         served_by: The node that gave the answer, if the request was redirected.
         is_broken: Whether the read failed, and the node did not decline it as a standby does.
+        must_serve: Whether a node that declined the read was the leader, if the system declares that only that serves.
     """
 
     nodes: tuple[int | None, ...]
@@ -113,6 +114,7 @@ class Reply(Struct, frozen=True, omit_defaults=True):
     error: str = ""
     served_by: int | None = None
     is_broken: bool = False
+    must_serve: bool | None = None
 
 
 class SurveyKind(StrEnum):

@@ -39,12 +39,14 @@ class ErrorOfNode(Difference):
         is_connected: Whether the node has responded at all.
         do_others_answer: Whether another node has answered the same question.
         is_broken: Whether the node has failed at the read, where a standby must decline it.
+        must_serve: Whether it has declined the read as the leader, or as a follower. None if roles do not matter.
     """
 
     has_served: bool
     is_connected: bool
     do_others_answer: bool
     is_broken: bool
+    must_serve: bool | None
 
 
 class _Ending(Enum):
@@ -259,6 +261,7 @@ class OpenSurvey:
             is_connected=is_connected,
             do_others_answer=bool(mismatch.replies.answers),
             is_broken=reply.is_broken and rules.is_broken(mismatch, self._pairs.habits[read]),
+            must_serve=reply.must_serve,
         )
         return self._is_excused(error)
 

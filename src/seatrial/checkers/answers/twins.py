@@ -350,10 +350,8 @@ class Twins:
 
     def _has_known_damage(self, original: Original) -> bool:
         """Return whether a fault has altered what the client wrote to an object, which explains any other outcome."""
-        disputed = (
-            (habits, self._disputed.get(Question(read, original.key), ())) for read, habits in self.reads.items()
-        )
-        return any(any(map(habits.is_written, paths)) for habits, paths in disputed)
+        disputed = {read: self._disputed.get(Question(read, original.key), ()) for read in self.reads}
+        return any(self.reads[read].is_written(path) for read, paths in disputed.items() for path in paths)
 
     def _impossible_answers(self, original: Original) -> Iterator[TwinDifference]:
         """Yield the differences from a twin that no outcome of the original's uncertain changes excuses."""

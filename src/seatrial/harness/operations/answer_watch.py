@@ -6,7 +6,7 @@ Invariant: every method may be cancelled, and the log then shows how far it got.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain, compress
@@ -55,7 +55,11 @@ WATCHED_MAX: Final = 24  # While the nodes differ on more questions than this, o
 
 
 class AnswerWatch:
-    """The surveys of one run. `new_client` receives a timeout, and `request_s` is the usual one."""
+    """The surveys of one run. `new_client` receives a timeout, and `request_s` is the usual one.
+
+    Attributes:
+        find_leader: Returns the leader, or None. It is set if the system declares that only its leader serves.
+    """
 
     def __init__(
         self, requests: OperationRequests, log: OperationLog, new_client: Callable[[float], Client], request_s: float
@@ -70,6 +74,7 @@ class AnswerWatch:
         self._now = asyncio.get_running_loop().time
         self._sender = ChangeSender(log, partial(new_client, request_s))
         self._discarded: set[str] = set()
+        self.find_leader: Callable[[], Awaitable[int | None]] | None = None
 
     async def calibrate(self, sequences: Sequence[ChangeSequence] = ()) -> None:
         """Try every operation, or those of a trial's sequences, and read the results. No other request may be sent."""
@@ -306,14 +311,22 @@ class AnswerWatch:
         ended_ns = [asked_ns] * len(questions)
         completions = await asyncio.gather(*(self._read(requests, request_s, ended_ns) for requests in series))
         by_node = dict(zip(nodes, map(iter, completions), strict=True))
+        roles = await self._roles(chain.from_iterable(completions))
         timed_out = set()
         for question, time_ns in zip(questions, ended_ns, strict=True):
-            replies = [_reply(node, next(remaining, None)) for node, remaining in by_node.items()]
+            replies = [_reply(node, next(remaining, None), roles.get(node)) for node, remaining in by_node.items()]
             self._log.add(Reading(question, asked_ns, _merged(replies), time_ns - asked_ns))
             if any(reply.failure is Failure.TIMED_OUT for reply in replies):
                 timed_out.add(question)
             await asyncio.sleep(0)  # Comparing many large answers must not stall the event loop.
         return timed_out
+
+    async def _roles(self, completions: Iterable[Completion]) -> dict[int | None, bool]:
+        """Return whether each node is the leader, if only that must serve and some node has declined a read."""
+        if self.find_leader is None or not any(one.is_declined for one in completions):
+            return {}
+        leader = await self.find_leader()
+        return {node: node == leader for node in self._requests.nodes if node is not None}
 
     async def _read(self, requests: Sequence[Request], request_s: float, ended_ns: list[int]) -> list[Completion]:
         """Send the requests in order, up to the first that times out. Put the time of each one's end in `ended_ns`."""
@@ -330,7 +343,7 @@ class AnswerWatch:
         return completions
 
 
-def _reply(node: int | None, completion: Completion | None) -> Reply:
+def _reply(node: int | None, completion: Completion | None, is_leader: bool | None) -> Reply:
     """Return a node's completion as a reply of the log. Without one, the node was not asked."""
     if completion is None:
         return Reply((node,), failure=Failure.NOT_ASKED, error="earlier reads took too long")
@@ -338,8 +351,10 @@ def _reply(node: int | None, completion: Completion | None) -> Reply:
         return Reply((node,), completion.value, served_by=None if completion.node == node else completion.node)
     if completion.timed_out:
         return Reply((node,), failure=Failure.TIMED_OUT, error=completion.error or "")
+    if completion.is_declined:
+        return Reply((node,), failure=Failure.REFUSED, error=completion.error or "", must_serve=is_leader)
     failure = Failure.REFUSED if completion.is_refusal else Failure.DISCONNECTED
-    return Reply((node,), failure=failure, error=completion.error or "", is_broken=not completion.is_declined)
+    return Reply((node,), failure=failure, error=completion.error or "", is_broken=True)
 
 
 def _merged(replies: Iterable[Reply]) -> tuple[Reply, ...]:

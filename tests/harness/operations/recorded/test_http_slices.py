@@ -4,7 +4,7 @@ import pytest
 
 from seatrial.env import RealClock, Rng
 from seatrial.harness.operations.recorded.file import HttpExchange
-from seatrial.harness.operations.recorded.http_slices import DELETING, NAMED_BY_SERVER, Rules, http_slices_of
+from seatrial.harness.operations.recorded.http_slices import NAMED_BY_SERVER, Rules, http_slices_of
 from seatrial.harness.operations.recorded.library import SLICES_MAX, STEPS_MAX
 from seatrial.harness.operations.recorded.progress import reading_checked_by
 from seatrial.harness.recorder.objects import object_paths
@@ -49,7 +49,7 @@ def test_interleaved_objects_become_slices_without_their_deletions(sliced):
         [create, ("POST /{key}/purge", {"path": "/{key}/purge?keep={key}"}), read],
     ]
     assert found.deletions == {"DELETE /{key}": {}}
-    assert found.omitted == {"name no object": 2, DELETING: 1}
+    assert found.omitted == {"name no object": 2}
 
 
 def test_an_id_is_traced_from_a_response_to_a_path_a_query_a_header_and_a_body(sliced):
@@ -197,7 +197,7 @@ def test_an_object_gets_its_own_slice_and_sometimes_the_changes_of_others(sliced
 
 def test_an_object_is_deleted_only_if_that_kind_has_chosen_its_slice(sliced):
     changes = [row(f"POST /a/{word}") for word in ("fill", "seal", "sort")]
-    found = sliced([row("PUT /a"), *changes, row("GET /a"), row("DELETE /a")], "/{key}", replays_deletions=True)
+    found = sliced([row("PUT /a"), *changes, row("GET /a"), row("DELETE /a")], "/{key}")
 
     def deletions(seed):
         length, supplied = found.library.supply(Rng(seed))
@@ -210,7 +210,7 @@ def test_an_object_is_deleted_only_if_that_kind_has_chosen_its_slice(sliced):
 
 
 def test_the_deletion_of_an_object_that_the_server_has_named_is_counted_as_omitted(sliced):
-    found = sliced([*NUMBERED, row("DELETE /v1/orders/1")], "/v1/orders/{key}", replays_deletions=True)
+    found = sliced([*NUMBERED, row("DELETE /v1/orders/1")], "/v1/orders/{key}")
     assert (found.omitted[NAMED_BY_SERVER], "DELETE /v1/orders/{key}" in found.library.kinds) == (1, False)
 
 

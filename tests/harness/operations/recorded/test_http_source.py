@@ -5,7 +5,6 @@ from types import SimpleNamespace
 import httpx
 import pytest
 
-from seatrial.assumptions import Edition
 from seatrial.harness.drivers.toml_operations import Responses
 from seatrial.harness.operations.recorded.http_slices import Rules
 from seatrial.harness.operations.recorded.http_source import HttpSource
@@ -25,7 +24,7 @@ class Notes:
 
     def __init__(self, **rules):
         self.requests, self.status = [], 200
-        judge, rules = Responses("", Edition.V0_8), Rules(("/v1/notes/{key}",), **rules)
+        judge, rules = Responses(""), Rules(("/v1/notes/{key}",), **rules)
         self.source = HttpSource({}, Path("missing"), rules, {"Authorization": "secret"}, judge)
         http = httpx.AsyncClient(transport=httpx.MockTransport(self.respond))
         self.client = SimpleNamespace(http=http, node=SimpleNamespace(id=1, http="http://node"))
@@ -44,7 +43,7 @@ class Notes:
 def test_the_summary_for_doctor_has_the_objects_and_the_kinds_of_request(recording):
     lines = ("PUT /a", "GET /a", "GET /_up")
     path = recording("http", [{"method": one.split()[0], "path": one.split()[1], "status": 200} for one in lines])
-    source = HttpSource({}, path, Rules(("/{key}",)), {}, Responses("", Edition.V0_8))
+    source = HttpSource({}, path, Rules(("/{key}",)), {}, Responses(""))
     source.load()
     assert {label: " ".join(text.split()) for label, text in source.summary()} == {
         "recorded": f"3 requests in {path}",
@@ -113,18 +112,11 @@ def test_a_read_does_not_show_a_queued_creation_by_the_answer_that_any_name_gets
             has_items = self.items and name == "n2"
             return httpx.Response(200 if has_items else status, json={name: self.items if has_items else []})
 
-    (lists := Lists(reads_unused_name=True)).source.is_queued = lambda key: True
+    (lists := Lists()).source.is_queued = lambda key: True
     lists.send(Call("PUT /v1/notes/{key}", {}), Call("GET /v1/notes/{key}", {}))
     assert lists.read() is None
     lists.items = ["tea"]
     assert lists.read()["GET {key}.n2"] == [["tea"]]
-
-
-def test_before_edition_0_9_only_the_names_of_changed_objects_are_read():
-    (notes := Notes()).source.is_queued = lambda key: True
-    notes.send(Call("PUT /v1/notes/{key}", {}), Call("GET /v1/notes/{key}", {}))
-    assert notes.read() is not None
-    assert {request.url.path for request in notes.requests} == {"/v1/notes/n2"}
 
 
 def test_an_object_whose_changes_were_all_refused_is_not_deleted():
@@ -157,7 +149,7 @@ def test_a_long_number_is_not_a_written_text():
 
 
 def test_bodies_that_differ_only_in_bytes_that_are_not_text_get_different_answers():
-    judge, bodies = Responses("", Edition.V0_8), (b"\x89PNG", b"\x88PNG", "\ufffdPNG".encode())
+    judge, bodies = Responses(""), (b"\x89PNG", b"\x88PNG", "\ufffdPNG".encode())
     answers = [judge.answer_in(httpx.Response(200, content=body), reads=True)["body"] for body in bodies]
     assert len(set(answers)) == 3
     assert Notes().source.texts({"base64": "iVBORw=="}) == answers[:1]

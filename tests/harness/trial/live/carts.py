@@ -5,7 +5,6 @@ from copy import deepcopy
 from dataclasses import replace
 
 from seatrial.api import Client, Driver, Evidence, Failed, Node, operation
-from seatrial.checkers.answers.criteria import CRITERIA, Policy
 from seatrial.checkers.operations import Operations
 from seatrial.env import RealClock, Rng
 from seatrial.harness.faults.episodes import Episode, plan_of
@@ -76,8 +75,7 @@ class Store:
     has_engine = True
     timeout_s = 2
     check_class = OperationsCheck
-    policy = Policy.LEARNED
-    driver = type("Carts", (Driver,), {"survives_on_all_nodes": ("kill",), "edition": "0.7"})()
+    driver = type("Carts", (Driver,), {"survives_on_all_nodes": ("kill",)})()
 
     def __init__(self, *mistakes, catches_up=True):
         self.mistakes, self.catches_up = mistakes, catches_up
@@ -106,9 +104,7 @@ class Store:
             Collected(recorder=Recorder(RealClock())),
             [],
         )
-        workload = OperationsWorkload(
-            kind=self.client_class().configured(store=self), open_http=LeanHttp, criteria=CRITERIA[self.policy]
-        )
+        workload = OperationsWorkload(kind=self.client_class().configured(store=self), open_http=LeanHttp)
         if trial.has_cohort:
             workload.use_cohort(trial.objects, trial.sequences or (), skips_waits=bool(trial.is_hasty))
             workload.requests.avoided = trial.avoided_sequences or ()

@@ -1,4 +1,4 @@
-"""A generated store under edition 0.8, with the habits and the damage that only a declaration can tell apart.
+"""A generated store with the habits and the damage that only a declaration can tell apart.
 
 The store knows in which fields it has served damage, so a test can tell whether its declared exceptions cover that.
 """
@@ -12,7 +12,6 @@ from tests.harness.trial.live import generated_store as base
 from tests.harness.trial.live.generated_store import TRUTH, Case, Store, method_of, now, record_of
 
 from seatrial.api import Client, Failed
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers.experiments import SWEEP_S
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.operations import Operations
@@ -51,7 +50,7 @@ def drawn(number):
     habits = tuple(sorted({habit, *others}))
     nodes = 1 if damage in OF_ALL_NODES and not {"leader-only", "lagging", "node-names"} & {*habits} else 2
     objects = max(OBJECTS_WITH.get(one, OBJECTS) for one in habits)
-    return Case(damage, habits, nodes=nodes, edition=Edition.V0_8, episode=number % 2, seed=number, objects=objects)
+    return Case(damage, habits, nodes=nodes, episode=number % 2, seed=number, objects=objects)
 
 
 class DeclaredStore(Store):
@@ -193,7 +192,7 @@ class DeclaredStore(Store):
 @cache
 def lines_for(habits, nodes):
     """Return the lines that `doctor` prints for the sound store with these habits."""
-    case = Case(habits=habits, nodes=nodes, edition=Edition.V0_8, objects=4 * OBJECTS, watch_s=SWEEP_S)
+    case = Case(habits=habits, nodes=nodes, objects=4 * OBJECTS, watch_s=SWEEP_S)
     record = record_of(DeclaredStore(case))
     return tuple(map(str, all_lines(Operations(record.observed.claims.operations).comparison)))
 

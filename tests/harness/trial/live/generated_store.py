@@ -14,13 +14,11 @@ from itertools import count
 import msgspec
 
 from seatrial.api import Client, Driver, Evidence, Failed, Node
-from seatrial.assumptions import Edition
-from seatrial.checkers.answers.criteria import CRITERIA, Policy
 from seatrial.checkers.problems import Signature
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.operations.declaration import Operation
-from seatrial.harness.operations.operations_workload import OperationsWorkload, criteria_of
+from seatrial.harness.operations.operations_workload import OperationsWorkload
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord
 from seatrial.harness.trial.live.checks import LiveChecks, When
@@ -37,7 +35,7 @@ HABITS = (
     "coarse-clock",
     "uptime",
     "node-names",
-    "local-times",  # Each node notes when it applied a change. Under the edition, the store ignores that field.
+    "local-times",  # Each node notes when it applied a change. The store ignores that field.
     "leader-flags",
     "shuffled",
     "declared-expiry",
@@ -57,7 +55,6 @@ HABITS = (
 OF_ALL_NODES = ("garbles", "forgets", "unreadable", "mixes-up", "loses-item", "resets-counter", "export-hangs")
 OF_ONE_NODE = ("one-garbles", "one-forgets", "one-unreadable", "one-mixes-up", "one-loses-item")
 WITHOUT_A_FAULT = ("keeps-dropped", "local-add", "random-id")
-NEED_THE_EDITION = (*WITHOUT_A_FAULT, "garbles", "one-garbles", "mixes-up", "one-mixes-up")
 ACCEPTED = {
     "shouts": Signature("answer-changed", "label: label"),
     "one-shouts": Signature("different-answers", "label: label"),
@@ -84,14 +81,12 @@ class Case:
     habits: tuple[str, ...] = ()
     accepted: str = ""
     nodes: int = 3
-    edition: Edition = Edition.V0_7
     episode: int = 0
     deadline: tuple[int, float] | None = None
     seed: int = 1
     objects: int | None = None
     watch_s: float = 0
     skips_late_data: bool = False
-    policy: Policy | None = None
 
     @classmethod
     def drawn(cls, seed):
@@ -106,12 +101,12 @@ class Case:
             habits=habits,
             accepted=rng.choice(problems) if rng.random() < 0.4 else "",
             nodes=nodes,
-            edition=rng.choice([Edition.BASE, Edition.V0_7]),
+            objects=rng.choice([None, 8]),
             episode=rng.randrange(EPISODES),
             deadline=(rng.randrange(EPISODES + 1), 10 ** rng.uniform(-3, 1.6)) if rng.random() < 0.5 else None,
             seed=seed,
         )
-        return replace(case, objects=8) if case.edition is Edition.V0_7 and rng.random() < 0.5 else case
+        return case if rng.random() < 0.5 else replace(case, objects=None)
 
 
 def now():
@@ -125,7 +120,7 @@ class Store:
     def __init__(self, case):
         self.case, self.habits = case, case.habits
         self.has_engine = True  # Its time is virtual, too.
-        self.driver = type("Shelves", (Driver,), {"survives_on_all_nodes": ("kill",), "edition": case.edition.value})()
+        self.driver = type("Shelves", (Driver,), {"survives_on_all_nodes": ("kill",)})()
         self.nodes = tuple(range(1, case.nodes + 1))
         self.replicas = {node: {} for node in range(case.nodes + 1)}
         self.has_served_damage = False
@@ -287,9 +282,7 @@ class Store:
 
     def client_class(self):
         habits = self.habits
-        # With one node answering, nothing tells such a field from a change that was applied differently.
-        must_declare = self.case.edition is Edition.V0_7 or "leader-only" in habits
-        ignore = ["local-times"] if "local-times" in habits and must_declare else []
+        ignore = ["local-times"] if "local-times" in habits else []
         changes = {"create": {}, "add": {}, "drop": {"resets": "resets" in habits or "counter" in habits}}
         changes |= {"export": {}, "ping": {}}
         if "declared-expiry" in habits or "undeclared-expiry" in habits:
@@ -326,13 +319,11 @@ async def _run(store):
     case = store.case
     nodes = [Node(id=node) for node in range(1, case.nodes + 1)]
     kind = store.client_class()
-    criteria = CRITERIA[case.policy] if case.policy else criteria_of(store.driver, case.edition, kind)
-    workload = OperationsWorkload(kind=kind, open_http=LeanHttp, criteria=criteria)
+    workload = OperationsWorkload(kind=kind, open_http=LeanHttp)
     if case.objects:
         workload.use_cohort(case.objects, ())
     workload.requests.skips_late_data = case.skips_late_data
-    if case.watch_s:
-        workload.look_for_habits(case.watch_s)
+    workload.requests.watch_s = case.watch_s
     await workload.setup(nodes, timeout=5)
     requests = workload.generator(Rng(case.seed))
     collected = Collected(recorder=Recorder(RealClock()))
@@ -373,9 +364,7 @@ async def _run(store):
 def record_of(store):
     """Run the live checks on a store in virtual time, and return the record as a run directory would hold it."""
     collected, faults = simulate(lambda _: _run(store), seed=store.case.seed, deadline_s=1e5).value
-    observed = Observations(
-        claims=collected.observed, stops=collected.stops, rounds=collected.rounds, edition=store.case.edition
-    )
+    observed = Observations(claims=collected.observed, stops=collected.stops, rounds=collected.rounds)
     stored = msgspec.convert(json.loads(json.dumps(msgspec.to_builtins(observed))), Observations)
     return RunRecord(Evidence(history=collected.recorder.history, faults=faults), observed=stored)
 

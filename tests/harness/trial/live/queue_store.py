@@ -13,7 +13,6 @@ from functools import partial
 from tests.harness.trial.live.generated_store import Case, Store, method_of, now, record_of
 
 from seatrial.api import Client, Failed
-from seatrial.assumptions import Edition
 from seatrial.checkers.operations import QUEUED_CHANGES
 from seatrial.harness.operations.arguments import Arguments
 from seatrial.harness.operations.declaration import Operation
@@ -62,7 +61,6 @@ class QueueCase:
     validates: bool = False
     values: str = "1..1000"
     has_listing: bool = False
-    edition: Edition = Edition.V0_9
     objects: int | None = 6
     seed: int = 1
 
@@ -71,7 +69,7 @@ class QueueCase:
         """Return a case. The odd seeds have damage, which only a request that no read shows can do."""
         rng = random.Random(seed)
         damage = rng.choice(DAMAGES) if seed % 2 else ""
-        is_listed = damage == "unlists"  # Only a cohort compares a list of all objects, from edition 0.8.
+        is_listed = damage == "unlists"  # Only a cohort compares a list of all objects.
         changes = rng.sample(OPTIONAL_CHANGES, rng.randint(0, len(OPTIONAL_CHANGES)))
         delay_s = rng.choice((0, 0, 0.01, 0.7, 4) if damage else (0, 0.01, 0.7, 4, 1000))
         return cls(
@@ -85,7 +83,6 @@ class QueueCase:
             validates=rng.random() < 0.3,
             values=rng.choice(("1..2", "1..1000", "text 20..20")),
             has_listing=is_listed or rng.random() < 0.3,
-            edition=Edition.V0_9 if is_listed else rng.choice((Edition.V0_7, Edition.V0_9)),
             objects=3 if is_listed else rng.choice((None, 3)),
             seed=seed,
         )
@@ -133,7 +130,7 @@ class QueueCase:
 
 class QueueStore(Store):
     def __init__(self, settings):
-        super().__init__(Case(nodes=1, edition=settings.edition, objects=settings.objects, seed=settings.seed))
+        super().__init__(Case(nodes=1, objects=settings.objects, seed=settings.seed))
         self.has_engine = settings.has_engine
         self.settings, self.lists, self.queue = settings, {}, []
         self.maintained, self._dropped = set(), {}

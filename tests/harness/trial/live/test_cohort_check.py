@@ -7,7 +7,6 @@ import pytest
 from tests.harness.trial.live.carts import Carts, Store, counts_loads, keeps_16_items, trial_of
 
 from seatrial.api import operation
-from seatrial.checkers.answers.criteria import Policy
 from seatrial.checkers.answers.sequences import ChangeSequence, Step
 from seatrial.checkers.counts import CountKind, total
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -172,8 +171,6 @@ class Lending(Carts):
 
 
 class LendingStore(Store):
-    policy = Policy.DECLARED
-
     def __init__(self, *, expires_in_replay):
         super().__init__()
         self.expires_in_replay = expires_in_replay

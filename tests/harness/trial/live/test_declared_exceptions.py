@@ -1,4 +1,4 @@
-"""Under edition 0.8, a declared exception excuses no more than it says, and a sound store still passes with it."""
+"""A declared exception excuses no more than it says, and a sound store still passes with it."""
 
 from dataclasses import replace
 
@@ -8,9 +8,6 @@ from tests.harness.trial.live.generated_store import now, record_of
 from tests.harness.trial.live.test_declared_stores import case_of, doubts_in, verdict_of
 
 from seatrial.api import Failed
-from seatrial.assumptions import Edition
-from seatrial.checkers.answers.criteria import Policy
-from seatrial.checkers.problems import UNDECLARED_HABIT
 from seatrial.harness.trial.judge.checking import Checks, judge
 
 
@@ -63,11 +60,8 @@ def test_a_list_must_name_an_object_unless_that_list_is_volatile(field, verdict)
     assert verdict_of(result) == verdict
 
 
-@pytest.mark.parametrize(
-    ("gain_s", "edition", "verdict"),
-    [(0, Edition.V0_8, "VALID"), (30, Edition.V0_8, "INVALID"), (30, Edition.V0_7, "VALID")],
-)
-def test_a_remaining_time_may_not_grow(gain_s, edition, verdict):
+@pytest.mark.parametrize(("gain_s", "verdict"), [(0, "VALID"), (30, "INVALID")])
+def test_a_remaining_time_may_not_grow(gain_s, verdict):
     class Counting(DeclaredStore):
         def _answer(self, node, key, shelf):
             remaining_s = shelf["created_at"] + 1000 + gain_s * self._restarts - now()
@@ -78,7 +72,7 @@ def test_a_remaining_time_may_not_grow(gain_s, edition, verdict):
             setattr(kind, "operation create", replace(getattr(kind, "operation create"), expires=True))
             return kind
 
-    assert verdict_of(judged(Counting(case_of(edition=edition)))) == verdict
+    assert verdict_of(judged(Counting(case_of()))) == verdict
 
 
 @pytest.mark.parametrize(("lines", "verdict"), [([], "UNKNOWN"), (["[operations.create] expires = true"], "VALID")])
@@ -92,13 +86,6 @@ def test_an_expiry_with_an_error_of_its_own_needs_only_its_line(lines, verdict):
     result = judged(Expiring(case_of(), lines))
     assert verdict_of(result) == verdict
     assert lines or "expires = true" in doubts_in(result)[0]
-
-
-@pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("resets-counter", "INVALID")])
-def test_a_named_system_only_warns_of_a_further_habit(damage, verdict):
-    result, _ = result_of(case_of(damage, "coarse-clock", policy=Policy.NAMED, objects=6))
-    assert verdict_of(result) == verdict
-    assert [warning.signature.anomaly for warning in result.warnings] == [UNDECLARED_HABIT]
 
 
 @pytest.mark.parametrize(("lines", "waits_s"), [((), 0.25), ((0.1,), 0.1), ((0.5,), 0.5)])

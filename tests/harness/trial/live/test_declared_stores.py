@@ -1,4 +1,4 @@
-"""Under edition 0.8, only a declaration excuses a difference, and `doctor` finds the declarations of a sound store.
+"""Only a declaration excuses a difference, and `doctor` finds the declarations of a sound store.
 
 Set SEATRIAL_TEST_STORES=5000 to try more than the usual number.
 """
@@ -12,12 +12,11 @@ from tests.harness.trial.live.declared_store import DAMAGES, HABITS, DeclaredSto
 from tests.harness.trial.live.generated_store import Case, method_of, now, record_of
 
 from seatrial.api import Failed
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers.experiments import SWEEP_S
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.operations import Operations
-from seatrial.checkers.problems import UNDECLARED_HABIT, OmissionKind
+from seatrial.checkers.problems import OmissionKind
 from seatrial.harness.operations.arguments import Arguments
 from seatrial.harness.trial.judge.checking import Checks, judge
 
@@ -26,7 +25,7 @@ SLICE = 25
 
 
 def case_of(damage="", *habits, **settings):
-    return Case(damage, habits, **{"nodes": 1, "edition": Edition.V0_8, "objects": 3, **settings})
+    return Case(damage, habits, **{"nodes": 1, "objects": 3, **settings})
 
 
 def doubts_in(result):
@@ -289,39 +288,23 @@ def test_what_a_deadline_can_do_between_two_requests_is_no_habit(field):
     assert verdict_of(judge(record_of(Leasing(case_of("", "optional-ttl"))), Checks())) == "VALID"
 
 
-def test_before_the_edition_a_habit_is_a_warning_with_the_same_line():
-    result, _ = result_of(case_of("", "hits", edition=Edition.V0_7))
-    (warning,) = result.warnings
-    assert (verdict_of(result), warning.signature.anomaly) == ("VALID", UNDECLARED_HABIT)
-    assert warning.message.endswith('add [operations.describe] ignore = ["hits"]')
-
-
-@pytest.mark.parametrize(
-    ("edition", "damage", "errors"),
-    [(Edition.V0_7, "", []), (Edition.V0_7, "loses-colour", ["colour"]), (Edition.V0_8, "", ["term"])],
-)
-def test_before_the_edition_a_restart_may_change_a_field_that_a_missing_object_has_too(edition, damage, errors):
+def test_a_restart_must_not_change_a_field_that_a_missing_object_has_too():
     class Enveloping(DeclaredStore):
         async def describe(self, client, key):
             return await super().describe(client, key) | {"term": self._restarts}
 
-    result = judge(record_of(Enveloping(case_of(damage, edition=edition))), Checks())
-    assert [signature.error.removeprefix("describe: ") for signature in result.problems] == errors
+    result = judge(record_of(Enveloping(case_of())), Checks())
+    assert [signature.error.removeprefix("describe: ") for signature in result.problems] == ["term"]
 
 
-@pytest.mark.parametrize(("damage", "error"), [("reorders", "describe: order"), ("list-lost", "shelves: shelves")])
-def test_order_and_reads_without_a_key_fail_only_under_the_edition(damage, error):
+@pytest.mark.parametrize("damage", ["reorders", "list-lost"])
+def test_order_and_reads_without_a_key_must_survive_a_fault(damage):
     assert verdict_of(result_of(case_of(damage))[0]) == "INVALID"
-    result, _ = result_of(case_of(damage, edition=Edition.V0_7))
-    assert verdict_of(result) == "VALID"
-    assert [warning.signature.error for warning in result.warnings] == [error.replace("order", "unordered")]
 
 
-@pytest.mark.parametrize(("edition", "verdict"), [(Edition.V0_8, "INVALID"), (Edition.V0_7, "VALID")])
-def test_expires_excuses_only_what_a_twin_has_lost(edition, verdict):
-    result, _ = result_of(case_of("empties", "optional-ttl", edition=edition))
-    assert verdict_of(result) == verdict
-    assert "describe: items" in [one.signature.error for one in (*result.problems.values(), *result.warnings)]
+def test_expires_excuses_only_what_a_twin_has_lost():
+    result, _ = result_of(case_of("empties", "optional-ttl"))
+    assert "describe: items" in [signature.error for signature in result.problems]
 
 
 def test_a_list_must_name_the_objects_that_may_expire_but_have_not():
@@ -352,9 +335,8 @@ def test_a_restart_may_discard_only_what_is_declared_volatile(line, verdict):
     assert (store.served, verdict_of(result)) == ({"colour"}, verdict)
 
 
-@pytest.mark.parametrize("edition", [Edition.V0_7, Edition.V0_8])
-def test_a_refusal_is_not_taken_for_an_expiry(edition):
-    result, _ = result_of(case_of("resets-counter", "sheds", edition=edition))
+def test_a_refusal_is_not_taken_for_an_expiry():
+    result, _ = result_of(case_of("resets-counter", "sheds"))
     assert "describe: next" in [signature.error for signature in result.problems]
     assert not [one for one in result.not_tested if one.subject.endswith("expiring")]
 

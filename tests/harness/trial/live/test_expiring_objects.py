@@ -1,4 +1,4 @@
-"""Under edition 0.8, `expires` excuses only what a twin of the same age shows too."""
+"""`expires` excuses only what a twin of the same age shows too."""
 
 import asyncio
 import math
@@ -10,7 +10,6 @@ from tests.harness.trial.live.generated_store import Store, method_of, now, reco
 from tests.harness.trial.live.test_declared_stores import case_of, doubts_in, verdict_of
 
 from seatrial.api import Client, Failed
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.operations import Operations
 from seatrial.harness.faults.registry import by_name
@@ -75,7 +74,7 @@ def verdict(case):
 def test_an_object_that_may_expire_must_not_gain_data_in_a_fault(damage):
     case = case_of(damage, objects=6)
     assert verdict(case) == "INVALID"
-    assert verdict(replace(case, damage="")) == verdict(replace(case, edition=Edition.V0_7)) == "VALID"
+    assert verdict(replace(case, damage="")) == "VALID"
 
 
 @pytest.mark.parametrize("column", [lambda left_s: math.ceil(left_s), lambda left_s: left_s > 2], ids=["ttl", "flag"])
@@ -332,17 +331,15 @@ def test_an_outage_while_twins_grow_older_is_not_their_expiry(outage, damage, ou
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("refused", "damage", "edition", "result"),
+    ("refused", "damage", "result"),
     [
-        ("new", "forgets", Edition.V0_9, "UNKNOWN"),
-        ("new, after a second", "forgets", Edition.V0_9, "UNKNOWN"),
-        ("all", "", Edition.V0_9, "UNKNOWN"),
-        ("expired", "", Edition.V0_9, "UNKNOWN"),
-        ("expired", "", Edition.V0_8, "VALID"),
-        ("expired until a restart", "", Edition.V0_8, "VALID"),
+        ("new", "forgets", "UNKNOWN"),
+        ("new, after a second", "forgets", "UNKNOWN"),
+        ("all", "", "UNKNOWN"),
+        ("expired", "", "UNKNOWN"),
     ],
 )
-def test_from_edition_0_9_the_error_of_a_twin_excuses_nothing(refused, damage, edition, result):
+def test_the_error_of_a_twin_excuses_nothing(refused, damage, result):
     class Refusing(Tables):
         """It answers for a missing table, but refuses to read some others."""
 
@@ -350,13 +347,11 @@ def test_from_edition_0_9_the_error_of_a_twin_excuses_nothing(refused, damage, e
 
         def restart(self, episode):
             super().restart(episode)
-            if refused == "expired until a restart":
-                self.tables = {key: table for key, table in self.tables.items() if self._table(key)}
             self.older = set(self.tables) if episode else None
 
         async def change(self, name, client, key, value):
             await super().change(name, client, key, value)
-            if refused.startswith("expired") and name == "create":
+            if refused == "expired" and name == "create":
                 self.tables[key]["until"] = min(self.tables[key]["until"], now() + 1)
 
         async def describe(self, client, key):
@@ -365,29 +360,28 @@ def test_from_edition_0_9_the_error_of_a_twin_excuses_nothing(refused, damage, e
             return await super().describe(client, key)
 
         def _is_refused(self, key, left_s):
-            if refused.startswith("expired"):
+            if refused == "expired":
                 return left_s <= 0 < self.tables[key]["until"]
             if self.older is None:
                 return False
             return refused == "all" or (key not in self.older and (refused == "new" or left_s < 9))
 
-    judged = judge(record_of(Refusing(case_of(damage, objects=6, edition=edition))), Checks())
+    judged = judge(record_of(Refusing(case_of(damage, objects=6))), Checks())
     assert verdict_of(judged) == result
     assert all("if the error 'gone' means that an object has expired" in doubt for doubt in doubts_in(judged))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("refused_from_s", "ttl_s", "damage", "edition", "result"),
+    ("refused_from_s", "ttl_s", "damage", "result"),
     [
-        (0, 10, "forgets", Edition.V0_9, "UNKNOWN"),
-        (1, 10, "forgets", Edition.V0_9, "UNKNOWN"),
-        (math.inf, 10, "forgets", Edition.V0_9, "INVALID"),
-        (math.inf, 1, "", Edition.V0_9, "VALID"),
-        (0, 1, "", Edition.V0_8, "VALID"),
+        (0, 10, "forgets", "UNKNOWN"),
+        (1, 10, "forgets", "UNKNOWN"),
+        (math.inf, 10, "forgets", "INVALID"),
+        (math.inf, 1, "", "VALID"),
     ],
 )
-def test_if_a_read_fails_for_missing_objects_only_that_error_is_an_end(refused_from_s, ttl_s, damage, edition, result):
+def test_if_a_read_fails_for_missing_objects_only_that_error_is_an_end(refused_from_s, ttl_s, damage, result):
     class Raising(Tables):
         """Node 1 is a follower. After the last fault, node 2 refuses to read new tables from some age."""
 
@@ -411,14 +405,14 @@ def test_if_a_read_fails_for_missing_objects_only_that_error_is_an_end(refused_f
                 raise Failed("too many requests")
             return await super().describe(client, key)
 
-    judged = judge(record_of(Raising(case_of(damage, objects=6, nodes=2, edition=edition))), Checks())
+    judged = judge(record_of(Raising(case_of(damage, objects=6, nodes=2))), Checks())
     assert verdict_of(judged) == result
     assert all("if the error 'too many requests' means" in doubt for doubt in doubts_in(judged))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("loading_s", "result"), [(3, "VALID"), (7, "VALID"), (1000, "INVALID")])
-def test_from_edition_0_9_the_expiry_of_a_twin_excuses_no_lasting_error(loading_s, result):
+def test_the_expiry_of_a_twin_excuses_no_lasting_error(loading_s, result):
     class Loading(Tables):
         """Its tables expire soon after a check has given up on them."""
 
@@ -432,12 +426,12 @@ def test_from_edition_0_9_the_expiry_of_a_twin_excuses_no_lasting_error(loading_
                 raise Failed("cannot read it")
             return await super().describe(client, key)
 
-    assert verdict_of(judge(record_of(Loading(case_of(objects=6, edition=Edition.V0_9))), Checks())) == result
+    assert verdict_of(judge(record_of(Loading(case_of(objects=6))), Checks())) == result
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("damage", "result"), [("", "VALID"), ("corrupts", "INVALID")])
-def test_from_edition_0_9_a_follower_that_refuses_the_twin_excuses_no_other_error(damage, result):
+def test_a_follower_that_refuses_the_twin_excuses_no_other_error(damage, result):
     class WithFollower(Tables):
         """Node 1 is a follower, and the tables live for an hour."""
 
@@ -458,23 +452,22 @@ def test_from_edition_0_9_a_follower_that_refuses_the_twin_excuses_no_other_erro
                 raise Failed("checksum mismatch")
             return await super().describe(client, key)
 
-    case = case_of(damage, objects=6, nodes=2, edition=Edition.V0_9)
+    case = case_of(damage, objects=6, nodes=2)
     assert verdict_of(judge(record_of(WithFollower(case)), Checks())) == result
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("damage", "expired", "edition", "result"),
+    ("damage", "expired", "result"),
     [
-        ("", "is missing", Edition.V0_9, "VALID"),
-        ("on one node", "is missing", Edition.V0_9, "UNKNOWN"),
-        ("on one node", "is missing", Edition.V0_8, "VALID"),
-        ("on all nodes", "is missing", Edition.V0_9, "UNKNOWN"),
-        ("on all nodes", "fails", Edition.V0_9, "UNKNOWN"),
-        ("for good", "fails", Edition.V0_9, "UNKNOWN"),
+        ("", "is missing", "VALID"),
+        ("on one node", "is missing", "UNKNOWN"),
+        ("on all nodes", "is missing", "UNKNOWN"),
+        ("on all nodes", "fails", "UNKNOWN"),
+        ("for good", "fails", "UNKNOWN"),
     ],
 )
-def test_from_edition_0_9_an_object_that_is_unreadable_until_it_expires_does_not_pass(damage, expired, edition, result):
+def test_an_object_that_is_unreadable_until_it_expires_does_not_pass(damage, expired, result):
     class Corrupting(Tables):
         """A table lives for 8 s. The first restart may make it unreadable."""
 
@@ -497,7 +490,7 @@ def test_from_edition_0_9_an_object_that_is_unreadable_until_it_expires_does_not
                 raise Failed("gone")
             return await super().describe(client, key)
 
-    case = case_of(damage, objects=6, nodes=3, edition=edition)
+    case = case_of(damage, objects=6, nodes=3)
     assert verdict_of(judge(record_of(Corrupting(case)), Checks())) == result
 
 
@@ -542,9 +535,9 @@ class SomeExpire(Store):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("damage", "result"), [("", "VALID"), ("refuses", "INVALID")])
+@pytest.mark.parametrize(("damage", "result"), [("", "UNKNOWN"), ("refuses", "INVALID")])
 def test_an_undeclared_expiry_excuses_no_refusal_by_an_object_that_still_exists(damage, result):
-    case = case_of(damage, objects=12, edition=Edition.V0_7)
+    case = case_of(damage, objects=12)
     assert verdict_of(judge(record_of(SomeExpire(case)), Checks())) == result
 
 
@@ -568,5 +561,5 @@ def test_a_further_difference_does_not_postpone_one_that_has_had_its_twins():
                 return answer | {"kind": "lost", "size": int(now() < self.altered_at + 1)}
             return answer and answer | {"size": 1}
 
-    judged = judge(record_of(Decaying(case_of("alters", edition=Edition.V0_7))), Checks())
+    judged = judge(record_of(Decaying(case_of("alters"))), Checks())
     assert [signature.error for signature in judged.problems] == ["describe: kind"]

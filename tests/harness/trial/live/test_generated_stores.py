@@ -4,15 +4,13 @@ Set SEATRIAL_TEST_STORES=5000 to try more than the usual number.
 """
 
 import os
-from dataclasses import replace
 from enum import Enum
 
 import pytest
-from tests.harness.trial.live.generated_store import ACCEPTED, NEED_THE_EDITION, Case, result_of
+from tests.harness.trial.live.generated_store import ACCEPTED, Case, result_of
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.counts import CountKind, total
-from seatrial.checkers.problems import UNDECLARED_HABIT, DoubtKind, OmissionKind, Signature
+from seatrial.checkers.problems import DoubtKind, OmissionKind, Signature
 
 SWEEPING = {"compaction", "trimming", "resets", "counter"}
 QUICK = 6
@@ -23,8 +21,7 @@ STORES = int(os.environ.get("SEATRIAL_TEST_STORES", "200"))
 class Outcome(Enum):
     SOUND = "a sound store has no problem"
     FOUND = "the damage is a problem"
-    WARNED = "it is a warning, because the store lacks the edition"
-    UNKNOWN = "the final checks were cut short"
+    UNKNOWN = "the final checks were cut short, or a habit is not declared"
     ADMITTED = "the run says that it compared nothing across that restart"
     SILENT = "served damage passes silently"
     FALSE = "a sound store fails"
@@ -35,11 +32,11 @@ def outcome_of(case):
     assert not [verdict.reason for verdict in result.verdicts if verdict.crashed]
     if result.problems.keys() - {ACCEPTED.get(case.accepted)}:
         return Outcome.FOUND if has_served_damage else Outcome.FALSE
+    doubts = [doubt.text for doubt in result.doubts if doubt.subject == "operations"]
+    if doubts and (has_served_damage or case.habits):
+        return Outcome.UNKNOWN
     if not has_served_damage:
-        return Outcome.FALSE if any(doubt.subject == "operations" for doubt in result.doubts) else Outcome.SOUND
-    has_warning = any(warning.signature.anomaly != UNDECLARED_HABIT for warning in result.warnings)
-    if has_warning and case.damage in NEED_THE_EDITION:
-        return Outcome.WARNED
+        return Outcome.FALSE if doubts else Outcome.SOUND
     if any(doubt.kind is DoubtKind.INCOMPLETE for doubt in result.doubts):
         return Outcome.UNKNOWN
     # Only an omission that points at the damage counts, and only if a habit can have changed all known shelves.
@@ -105,28 +102,21 @@ def test_a_store_has_exactly_its_own_problems(case, signatures):
 
 
 @pytest.mark.parametrize("damage", ["keeps-dropped", "local-add", "random-id"])
-def test_a_change_that_is_not_replicated_fails_under_the_edition_and_otherwise_warns(damage):
+def test_a_change_that_is_not_replicated_fails(damage):
     case = Case(damage, ("node-names",), nodes=2)
     assert "unreplicated-change" in {signature.anomaly for signature in signatures_in(case)}
-    result, _ = result_of(replace(case, edition=Edition.BASE))
-    assert {warning.signature.anomaly for warning in result.warnings} == {"unreplicated-change", UNDECLARED_HABIT}
 
 
 def test_a_run_counts_what_it_compared():
-    """Without the edition, the objects of the last episode are not read before it, but only compared between nodes."""
-    established = result_of(Case(habits=("node-names",), edition=Edition.BASE))[0].established
+    established = result_of(Case(habits=("node-names",)))[0].established
     recalled = total(established, CountKind.ANSWERS_RECALLED, "describe")
-    assert 0 < recalled < total(established, CountKind.ANSWERS_COMPARED, "describe")
+    assert 0 < recalled <= total(established, CountKind.ANSWERS_COMPARED, "describe")
     assert total(established, CountKind.ANSWER_FIELDS, "items.*.weight of describe")
     assert not total(established, CountKind.ANSWER_FIELDS, "node-names of describe")
 
 
 def test_a_run_names_the_nodes_that_gave_no_answer():
     assert "describe where nodes 1, 2, 3 gave no answer" in omissions_in(Case(habits=("leader-only",)))
-
-
-def test_a_lost_object_also_has_the_signature_that_an_earlier_release_stored():
-    assert result_of(Case("forgets", nodes=1))[0].problems[GONE].former == Signature("answer-changed", "describe")
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Under edition 0.8, a store does not pass because each fault destroys its rows before a read has shown them."""
+"""A store does not pass because each fault destroys its rows before a read has shown them."""
 
 import asyncio
 import math
@@ -9,7 +9,6 @@ from tests.harness.trial.live.generated_store import Store, method_of, now, reco
 from tests.harness.trial.live.test_declared_stores import case_of, doubts_in, verdict_of
 
 from seatrial.api import Client, Failed
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers.experiments import LATE_DATA_S
 from seatrial.checkers.answers.log import Retried
 from seatrial.checkers.answers.proposals import all_lines
@@ -81,8 +80,8 @@ def test_the_line_of_doctor_decides_between_late_and_lost_rows(late_s):
 
 
 def test_only_an_empty_field_of_a_read_without_a_declared_delay_is_worth_a_wait():
-    def has_waited(late_s, edition=Edition.V0_8, *, is_later_cohort=False, **read):
-        store = Tables(case_of(objects=6, edition=edition, skips_late_data=is_later_cohort), late_s, **read)
+    def has_waited(late_s, *, is_later_cohort=False, **read):
+        store = Tables(case_of(objects=6, skips_late_data=is_later_cohort), late_s, **read)
         assert verdict_of(result_of(store)) == "VALID"
         return store.read_at - store.restarted_at > LATE_DATA_S
 
@@ -90,7 +89,6 @@ def test_only_an_empty_field_of_a_read_without_a_declared_delay_is_worth_a_wait(
     assert not has_waited(0)
     assert not has_waited(math.inf, settles_within=0.25)
     assert not has_waited(math.inf, ignore=["rows"])
-    assert not has_waited(math.inf, Edition.V0_7)
     assert not has_waited(math.inf, is_later_cohort=True)
 
 

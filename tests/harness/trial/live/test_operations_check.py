@@ -8,7 +8,6 @@ import httpx
 import pytest
 
 from seatrial.api import Client, Driver, Evidence, Failed, Node, operation
-from seatrial.assumptions import Edition
 from seatrial.checkers.assumed import check_if_assumed
 from seatrial.checkers.operations import Operations
 from seatrial.checkers.problems import OmissionKind
@@ -84,7 +83,7 @@ class Store:
             for table in self.replicas[node].values():
                 table["next"] = 1
 
-    def after(self, fault, events=(), edition=Edition.BASE):
+    def after(self, fault, events=()):
         """Run two episodes, of which the second has this fault. Return the verdict, omissions and ignored parts."""
         collected = Collected(recorder=None)
 
@@ -104,7 +103,7 @@ class Store:
 
         simulate(run, seed=1)
         checker, evidence = Operations(collected.observed.operations), Evidence(history=History())
-        verdict, omissions, _ = check_if_assumed(checker, evidence, edition)
+        verdict, omissions, *_ = check_if_assumed(checker, evidence)
         fields = [entry for entry in checker.account(evidence, verdict) if entry.kind is OmissionKind.FIELD]
         return verdict, omissions, [field.text.removeprefix("not compared: ") for field in fields]
 
@@ -217,7 +216,7 @@ def test_state_that_expires_without_a_fault_is_not_lost():
 
 @pytest.mark.parametrize(("seconds", "names"), [(10, []), (1000, ["request-hangs"])])
 def test_a_request_may_be_slow_but_must_end(seconds, names):
-    verdict, _, _ = Store().after(lambda store: vars(store).update(purge_s=seconds), edition=Edition.V0_7)
+    verdict, _, _ = Store().after(lambda store: vars(store).update(purge_s=seconds))
     assert (names_in(verdict), verdict.stats["repeated"]) == (names, 1)
 
 
@@ -226,7 +225,7 @@ def test_a_request_may_be_slow_but_must_end(seconds, names):
 def test_a_request_gets_more_time_in_a_cohort_with_more_objects(objects, seconds, hangs):
     store = Store()
     store.workload.objects = objects
-    verdict, _, _ = store.after(lambda store: vars(store).update(purge_s=seconds), edition=Edition.V0_7)
+    verdict, _, _ = store.after(lambda store: vars(store).update(purge_s=seconds))
     assert verdict.stats["repeated"]
     assert names_in(verdict) == ["request-hangs"] * hangs
 
@@ -244,27 +243,24 @@ def test_a_request_that_is_lost_while_its_shard_recovers_does_not_hang():
 def test_maintenance_that_timed_out_must_end_in_the_healthy_cluster(seconds, names):
     evidence = {"unanswered": {"snapshot": 2}}
     heal = FaultEvent(time_ns=0, type="heal", id=0, fault="maintenance", description="", evidence=evidence)
-    verdict, _, _ = Store().after(lambda store: vars(store).update(snapshot_s=seconds), [heal], Edition.V0_7)
+    verdict, _, _ = Store().after(lambda store: vars(store).update(snapshot_s=seconds), [heal])
     assert (names_in(verdict), verdict.stats["repeated"]) == (names, 1)
 
 
 @pytest.mark.parametrize(
-    ("seconds", "has_engine", "edition", "is_allowed", "hangs"),
+    ("seconds", "has_engine", "is_allowed", "hangs"),
     [
-        (400, True, Edition.V0_7, False, False),
-        (10**6, True, Edition.BASE, False, True),
-        (10**6, True, Edition.BASE, True, False),
-        (40, False, Edition.BASE, False, False),
-        (40, False, Edition.V0_7, False, True),
-        (40, False, Edition.V0_7, True, False),
+        (400, True, False, False),
+        (10**6, True, False, True),
+        (10**6, True, True, False),
+        (40, False, False, True),
+        (40, False, True, False),
     ],
 )
-def test_only_virtual_time_or_the_edition_tells_a_hang_from_a_slow_request(
-    seconds, has_engine, edition, is_allowed, hangs
-):
+def test_only_virtual_time_or_a_declaration_tells_a_hang_from_a_slow_request(seconds, has_engine, is_allowed, hangs):
     store = Store()
     store.has_engine, store.driver.allows_slow_operations = has_engine, is_allowed
-    verdict, omissions, _ = store.after(lambda store: vars(store).update(purge_s=seconds), edition=edition)
+    verdict, omissions, _ = store.after(lambda store: vars(store).update(purge_s=seconds))
     assert (names_in(verdict), bool(omissions)) == (["request-hangs"] * hangs, is_allowed)
 
 
@@ -301,7 +297,7 @@ def test_queued_backups_do_not_hang_unless_the_server_ends_them_with_its_own_tim
     store, http = Store(), httpx.AsyncClient(transport=httpx.MockTransport(respond), trust_env=False)
     store.has_engine, store.maintain = True, lambda *_: ask(http, fetch, "POST", "http://127.0.0.1/backup")
     heal = FaultEvent(time_ns=0, type="heal", id=0, fault="", description="", evidence={"unanswered": {"backup": 2}})
-    assert names_in(store.after(lambda store: None, [heal], Edition.V0_7)[0]) == names
+    assert names_in(store.after(lambda store: None, [heal])[0]) == names
 
 
 def test_the_example_of_a_read_shows_an_object_that_exists():

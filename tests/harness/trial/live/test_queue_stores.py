@@ -15,7 +15,6 @@ from tests.harness.trial.live.http_store import Documents
 from tests.harness.trial.live.queue_store import QueueCase, QueueStore, verdict_of
 from tests.harness.trial.live.test_declared_stores import case_of
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers.log import Change, Faulted, Twinned
 from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.operations import QUEUED_CHANGES
@@ -26,11 +25,6 @@ from seatrial.harness.trial.judge.checking import Checks, judge
 pytestmark = pytest.mark.slow
 STORES = int(os.environ.get("SEATRIAL_TEST_STORES", "40"))
 SLICE = 20
-
-
-@pytest.fixture(params=[Edition.V0_7, Edition.V0_9])
-def edition(request):
-    return request.param
 
 
 class Serial(Documents):
@@ -52,8 +46,8 @@ class Serial(Documents):
         return answer
 
 
-def result_of(edition, queue_s, damage="", **settings):
-    return judge(record_of(Documents(case_of(damage, edition=edition, objects=6), queue_s, **settings)), Checks())
+def result_of(queue_s, damage="", **settings):
+    return judge(record_of(Documents(case_of(damage, objects=6), queue_s, **settings)), Checks())
 
 
 def omitted(result):
@@ -67,14 +61,14 @@ def compared(result):
 @pytest.mark.sampled(4)
 @pytest.mark.parametrize("queue_s", [0.26, 0.7, 1000])
 @pytest.mark.parametrize("text", ["text 20..20", "1..2"])
-def test_a_queue_that_a_restart_drains_is_no_damage_and_no_habit(edition, queue_s, text):
-    result = result_of(edition, queue_s, text=text)
+def test_a_queue_that_a_restart_drains_is_no_damage_and_no_habit(queue_s, text):
+    result = result_of(queue_s, text=text)
     assert (verdict_of(result), result.warnings) == ("VALID", [])
     assert ("queued changes" in omitted(result)) == (queue_s == 1000)
 
 
-def test_a_run_says_that_it_compared_nothing_if_no_read_has_shown_a_change(edition):
-    case = case_of("loses-row", edition=edition, objects=6)
+def test_a_run_says_that_it_compared_nothing_if_no_read_has_shown_a_change():
+    case = case_of("loses-row", objects=6)
 
     class Stalled(Documents):
         def restart(self, episode):
@@ -93,26 +87,26 @@ def test_a_run_says_that_it_compared_nothing_if_no_read_has_shown_a_change(editi
     [{"queue_s": 0.01}, {"queue_s": 4}, {"queue_s": 3, "text": "1..2", "settles_within": 4}],
     ids=["a read has shown it", "the run has waited for that", "its time has passed"],
 )
-def test_an_object_is_compared_once_its_change_is_done(edition, settings, damage, verdict):
-    result = result_of(edition, damage=damage, **settings)
+def test_an_object_is_compared_once_its_change_is_done(settings, damage, verdict):
+    result = result_of(damage=damage, **settings)
     assert verdict_of(result) == verdict
     assert compared(result) >= 3
 
 
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("loses-row", "INVALID")])
-def test_a_cohort_keeps_in_step_with_a_slow_queue_whose_changes_have_no_value_of_their_own(edition, damage, verdict):
-    result = judge(record_of(Serial(case_of(damage, edition=edition, objects=6))), Checks())
+def test_a_cohort_keeps_in_step_with_a_slow_queue_whose_changes_have_no_value_of_their_own(damage, verdict):
+    result = judge(record_of(Serial(case_of(damage, objects=6))), Checks())
     assert (verdict_of(result), compared(result) >= 6) == (verdict, True)
 
 
 @pytest.mark.parametrize("counts_reads", [False, True])
-def test_a_time_that_queued_changes_set_is_no_habit_unlike_a_field_that_varies(edition, counts_reads):
-    store = Serial(case_of("", edition=edition, objects=2))
+def test_a_time_that_queued_changes_set_is_no_habit_unlike_a_field_that_varies(counts_reads):
+    store = Serial(case_of("", objects=2))
     store.stamps, store.counts_reads = True, counts_reads
     result = judge(record_of(store), Checks())
     text = str([result.warnings, result.doubts])
     assert '"request"' in text if counts_reads else "updated" not in text
-    assert verdict_of(result) == ("UNKNOWN" if counts_reads and edition is Edition.V0_9 else "VALID")
+    assert verdict_of(result) == ("UNKNOWN" if counts_reads else "VALID")
 
 
 def outcome_of(case):
@@ -270,7 +264,7 @@ class LosingWrites(QueueStore):
 
 
 def test_a_run_is_no_pass_if_the_experiment_with_a_purge_has_left_no_object_for_twins(monkeypatch):
-    """The purge landed across the fault, was sent again for its twins, and so hid every later loss (issue 142)."""
+    """The purge landed across the fault, was sent again for its twins, and so hid every later loss."""
     monkeypatch.setattr(generated_store, "EPISODES", 1)
     case = QueueCase(work="trims", work_s=2.07, at_restart="keeps", objects=6, seed=21)
     result = queue_store.result_of(LosingWrites(case))

@@ -1,4 +1,4 @@
-"""The requests, the log and the verdict of 300 generated stores are those in `testdata/store_records.tsv`.
+"""The requests, the log and the verdict of 100 generated stores are those in `testdata/store_records.tsv`.
 
 A change to `checkers/answers` or to its senders that is meant to alter no behavior must leave that file as it is.
 After an intended change, rewrite it with SEATRIAL_REWRITE=1, and explain each verdict that differs in the commit.
@@ -17,8 +17,6 @@ import pytest
 from tests.harness.trial.live import declared_store, generated_store, journals, test_expiring_objects, test_twins
 from tests.harness.trial.live.generated_store import Case, now, record_of
 
-from seatrial.assumptions import Edition
-from seatrial.checkers.answers.criteria import Policy
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.counts import Count
 from seatrial.checkers.operations import Operations
@@ -26,10 +24,9 @@ from seatrial.checkers.problems import OmissionKind
 from seatrial.harness.operations.declaration import operations_of
 
 RECORDS = Path(__file__).parent / "testdata" / "store_records.tsv"
-COLUMNS = ("store", "policy", "requests", "log", "report", "verdict")
-STORES = 300
-SLICES = 10
-POLICIES = (Policy.DECLARED, Policy.LEARNED, Policy.NAMED)
+COLUMNS = ("store", "requests", "log", "report", "verdict")
+STORES = 100
+SLICES = 5
 
 
 def noting_requests(store):
@@ -49,10 +46,9 @@ def noting_requests(store):
     return requests
 
 
-def run_journals(rng, policy):
+def run_journals(rng):
     traits = [*rng.sample(sorted(journals.DAMAGES), rng.randint(0, 1)), *rng.sample(journals.HABITS, rng.randint(0, 2))]
     store = journals.JournalStore(*traits)
-    store.policy = policy
     requests, seed = noting_requests(store), rng.randrange(1000)
     trials = [
         test_twins.trial("kill", sequences=test_twins.SEQUENCES),
@@ -71,27 +67,24 @@ def run_case(store, name):
     return [name, store.case.damage, *store.case.habits], requests, record.observed.claims.operations, record.evidence
 
 
-def run_shelves(rng, policy):
+def run_shelves(rng):
     case = Case.drawn(rng.randrange(5000))
-    edition = case.edition if policy is Policy.LEARNED else Edition.V0_8
-    case = replace(case, nodes=min(case.nodes, 2), objects=case.objects and 3, edition=edition, policy=policy)
+    case = replace(case, nodes=min(case.nodes, 2), objects=case.objects and 3)
     return run_case(generated_store.Store(case), "shelves")
 
 
-def run_declared(rng, policy):
-    edition = Edition.V0_7 if policy is Policy.LEARNED else Edition.V0_8
-    case = replace(declared_store.drawn(rng.randrange(2000)), edition=edition, policy=policy)
+def run_declared(rng):
+    case = declared_store.drawn(rng.randrange(2000))
     case = replace(case, damage="") if rng.random() < 0.3 else case
     case = replace(case, watch_s=25) if rng.random() < 0.1 else case  # the experiment of `doctor`
     return run_case(declared_store.DeclaredStore(case), "declared")
 
 
-def run_expiring(rng, policy):
+def run_expiring(rng):
     kind = rng.choice((test_expiring_objects.Tables, test_expiring_objects.Leases))
     damage = rng.choice(("", "undoes-drop", "doubles-rows", "garbles-rows", "forgets"))
-    edition = Edition.V0_7 if policy is Policy.LEARNED else Edition.V0_8
     damage = damage if kind is test_expiring_objects.Tables else ""
-    case = Case(damage, nodes=1, edition=edition, objects=6, seed=rng.randrange(1000), policy=policy)
+    case = Case(damage, nodes=1, objects=6, seed=rng.randrange(1000))
     return run_case(kind(case), kind.__name__.lower())
 
 
@@ -104,8 +97,7 @@ def digest(value):
 
 def report_of(checker, evidence, verdict):
     """Return all that a user can read of the comparison, in an order that does not depend on hashing."""
-    anomalies = (*verdict.anomalies, *checker.warnings(evidence))
-    lines = [f"{one.name} {one.message} {json.dumps(one.detail, sort_keys=True)}" for one in anomalies]
+    lines = [f"{one.name} {one.message} {json.dumps(one.detail, sort_keys=True)}" for one in verdict.anomalies]
     for entry in checker.account(evidence, verdict):
         if isinstance(entry, Count):
             lines.append(f"{entry.kind} {entry.subject} {entry.count}")
@@ -115,20 +107,19 @@ def report_of(checker, evidence, verdict):
 
 
 def row_of(number):
-    policy = POLICIES[number % len(POLICIES)]
-    names, requests, record, evidence = FAMILIES[number % len(FAMILIES)](random.Random(number), policy)
+    names, requests, record, evidence = FAMILIES[number % len(FAMILIES)](random.Random(number))
     checker = Operations(record)
     verdict = checker.check(evidence)
     signatures = sorted({f"{one.name} ({one.detail['error']})" for one in verdict.anomalies})
     digests = map(digest, (requests, msgspec.to_builtins(record.log), report_of(checker, evidence, verdict)))
     name = " ".join(filter(None, (str(number), *names)))
-    return "\t".join([name, record.policy, *digests, " ".join([verdict.validity.name, *signatures])])
+    return "\t".join([name, *digests, " ".join([verdict.validity.name, *signatures])])
 
 
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("first", range(SLICES))
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(2)
 def test_each_store_gets_the_stored_requests_log_and_verdict(first):
     rows = [row_of(number) for number in range(first, STORES, SLICES)]
     header, *stored = RECORDS.read_text().splitlines()

@@ -12,7 +12,6 @@ from tests.harness.trial.live.carts import trial_of
 from tests.harness.trial.live.journals import DAMAGES, HABITS, Journals, JournalStore, now
 
 from seatrial.api import Failed, operation
-from seatrial.checkers.answers.criteria import Policy
 from seatrial.checkers.answers.log import Twinned
 from seatrial.checkers.answers.sequences import ChangeSequence, Step, Timing
 from seatrial.harness.operations.operation_requests import key_of
@@ -110,7 +109,7 @@ def test_a_change_over_slow_links_may_be_applied_only_once(times, outcome, objec
             return {"total": shown["flags"]}
 
     store = JournalStore()
-    store.client_class, store.policy = lambda: Relaying, Policy.DECLARED
+    store.client_class = lambda: Relaying
     assert bool(errors_of(store, "latency", target=(2,), nodes=3, objects=objects)) == (times == 2)
 
 
@@ -129,7 +128,7 @@ def test_a_twin_renews_its_lease_at_the_same_age_as_its_original(forgets, errors
             return await super().describe(key) if now() < until else None
 
     store, changes = JournalStore(), (CREATE, Step("lease", {}), Step("lease", {}, episode=5))
-    store.client_class, store.policy = lambda: Leased, Policy.DECLARED
+    store.client_class = lambda: Leased
     assert errors_of(store, *["kill"] * 14, sequences=(ChangeSequence(changes),)) == errors
     assert not [one for one in store.account if "expired" in getattr(one, "text", "")]
 

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from tests.harness.trial.live.carts import Carts, Store, counts_loads, trial_of
 
 from seatrial.api import operation
-from seatrial.checkers.answers.criteria import Policy
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity, Step
 from seatrial.checkers.problems import Signature
 from seatrial.harness.trial.shrinking.attempts import Bench
@@ -39,8 +38,6 @@ class Reservations(Carts):
 
 
 class ForgetsRenewals(Store):
-    policy = Policy.DECLARED
-
     def client_class(self):
         self.first_deadlines = {}
         return Reservations

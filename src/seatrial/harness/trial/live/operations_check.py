@@ -74,11 +74,16 @@ class OperationsCheck:
             self._cohort = CohortCheck(
                 self._workload, endpoints, collected.recorder, rng, timeout, has_virtual_time=cluster.has_engine
             )
+            if cluster.driver.serves == "leader":
+                self._workload.watch.find_leader = self._leader_of_all_keys
         self._has_own_deadline = False
         self._unanswered: dict[str, int] = {}  # by maintenance operation: the last node on which it timed out
         self._repetitions: list[Repetition] = []
         if self._workload is not None:
             self._workload.log.settings.is_alone &= len(workloads) == 1
+
+    async def _leader_of_all_keys(self) -> int | None:
+        return None if self._cluster.driver.sharded else await self._cluster.leader()
 
     def store_differences(self, sink: Callable[[OperationsRecord], None] | None) -> None:
         """Pass the record to `sink` before each long wait, once it shows a difference."""
