@@ -153,7 +153,7 @@ def test_a_read_without_a_key_must_keep_working_if_it_worked_from_the_start(at_f
 @pytest.mark.parametrize(("after_change", "anomalies"), [(OLD, ["unreadable-object"]), (REFUSED, [])])
 def test_a_read_without_a_key_need_not_work_if_it_has_stopped_before_any_fault(after_change, anomalies):
     log = [Survey(SurveyKind.UNTOUCHED, 0), reading("n1", 0, [OLD], "list"), Surveyed(), Change("put", "n2")]
-    log += [Survey(SurveyKind.CALIBRATION, 20), reading("n1", 20, [after_change], "list"), Surveyed()]
+    log += [Survey(SurveyKind.CALIBRATION, 20), *[reading("n1", 20, [after_change], "list")] * ATTEMPTS, Surveyed()]
     failures = [reading("n1", time, [REFUSED], "list") for time in (*[100] * ATTEMPTS, 110)]
     log += [Change("put", "n2"), Survey(SurveyKind.CHECK, 100, PATIENCE), *failures, Surveyed()]
     assert judged(log, declared=WITH_LIST)[0] == anomalies

@@ -81,6 +81,17 @@ def test_an_object_may_end_only_if_its_twin_does_within_2_s_of_the_same_age(twin
     assert decided(suspected(rows(1), None), twin) == expected
 
 
+@pytest.mark.parametrize(("apart_s", "expected"), [(0, UNDECIDED), (0.5, FOUND), (1, UNDECIDED)])
+def test_in_a_log_of_other_rules_twins_prove_no_loss_if_one_rounding_may_explain_them_all(apart_s, expected):
+    log = suspected(rows(1), None)
+    log.comparison.settings.may_lack_evidence = True
+    add_twin(log)
+    log.wait(apart_s)
+    add_twin(log, "n8")
+    age(log, {0: rows(1), 7.1: rows(1)}, "n8", n7=rows(1))
+    assert outcome(log) == expected
+
+
 @pytest.mark.parametrize(("age_s", "expected"), [(7.9, UNDECIDED), (8.1, FOUND)])
 def test_a_twin_also_gets_the_time_within_which_its_read_settles(age_s, expected):
     log = Log(Declaration(name="get", reads=True, settles_within=1))

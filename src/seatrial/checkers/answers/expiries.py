@@ -419,10 +419,17 @@ class Expiries:
             is_punctual = any(self._is_punctual(one.last.question.key, question.key) for one in twins)
             if has_further_changes or self._objects.has_overlap(question.key) or not (are_old_enough and is_punctual):
                 return False
+            if self._pairs.settings.may_lack_evidence and not self._rule_out_rounding(twins):
+                return False
         conclusion.findings.extend(findings)
         if findings or self._exists(self._latest.get(question, suspicion.after)):
             conclusion.compared.append((suspicion.before, suspicion.after))
         return True
+
+    def _rule_out_rounding(self, twins: list[AgedTwin]) -> bool:
+        """Return whether the twins got their changes in different parts of a second, as `experiments` plans them."""
+        first_ns, *others_ns = (self._objects.changed_ns(twin.first.question.key) for twin in twins)
+        return any(0.25 <= (other_ns - first_ns) / ROUNDING_NS % 1 <= 0.75 for other_ns in others_ns)
 
     def _unexcused(self, suspicion: _Suspicion, twins: list[AgedTwin]) -> list[Finding]:
         beyond = ((one, self._unexcused_part(one.mismatch, twins, suspicion.age_ns)) for one in suspicion.findings)

@@ -36,7 +36,7 @@ def clients_of(system: SystemFile, here: Path, problems: list[str]) -> dict[str,
     attributes = table.attributes
     if system.speaks_resp:
         return {"kv": RespClient.configured(port=table.port, login=login_of(table), **attributes)}
-    if table.keeps_default_client or _serves_only_recording(table, system):
+    if table.keeps_default_client or _only_adds_settings(table, system):
         return {}
     if table.command:
         argv = [word.replace("{here}", str(here)) for word in table.command]
@@ -56,10 +56,10 @@ def login_of(table: ClientTable) -> Login:
     return Login(table.user, table.password)
 
 
-def _serves_only_recording(table: ClientTable, system: SystemFile) -> bool:
-    """Return whether the table only adds settings, such as headers, to the requests of a recording."""
+def _only_adds_settings(table: ClientTable, system: SystemFile) -> bool:
+    """Return whether the table only adds settings, such as headers, to declared or recorded requests."""
     has_client = table.command or table.python or table.protocol or table.read or table.write
-    return system.recording is not None and not has_client
+    return bool(system.recording or system.operations) and not has_client
 
 
 def _resolve_reference(reference: str, here: Path) -> str:
@@ -95,7 +95,7 @@ def _errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
     yield from _resp_errors(table, system)
     if table.keeps_default_client:
         yield from _header_errors(table)
-    elif _serves_only_recording(table, system):
+    elif _only_adds_settings(table, system):
         yield from _pattern_and_header_errors(table)
     elif len(given_clients) != 1:
         yield (

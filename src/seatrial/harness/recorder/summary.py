@@ -56,7 +56,7 @@ def _lines_for_recording(path: Path, system: SystemFile, file: Path, objects: tu
 def _lines_for_credentials(system: SystemFile, found: Understanding, headers: Collection[str]) -> Iterator[str]:
     known = system.recording.secrets if system.recording else {}
     secrets = dict.fromkeys(name for names in found.logins.values() for name in names if name not in known)
-    if secrets and rules_of(system).replays_logins:
+    if secrets:
         yield "[recording.secrets]"
         yield from (f'{json.dumps(name)} = "..."  # fill in the value, which is not recorded' for name in secrets)
     names = sorted(set(headers) - {"cookie"})  # A session would not outlast its cluster.

@@ -168,7 +168,6 @@ class Settings:
     client: str | None = None
     clients: Clients = field(default_factory=dict)
     driver: object = None
-    edition: object = None
     open_http: Callable[[], Any] | None = None
 
     def client_of(self, name: str) -> type[Client] | None:

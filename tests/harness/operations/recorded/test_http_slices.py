@@ -29,7 +29,7 @@ def calls(understanding):
     return [[tuple(step.call) for step in one] for one in understanding.library.slices]
 
 
-def test_interleaved_objects_become_slices_without_their_deletions(sliced):
+def test_interleaved_objects_become_slices_that_end_with_their_deletions(sliced):
     found = sliced(
         [
             row("GET /a", status=404),
@@ -45,7 +45,7 @@ def test_interleaved_objects_become_slices_without_their_deletions(sliced):
     )
     create, read = ("PUT /{key}", {}), ("GET /{key}", {})
     assert calls(found) == [
-        [create, ("POST /{key}/rows", {"json": '{"table": "{key}", "a": 1}'}), read],
+        [create, ("POST /{key}/rows", {"json": '{"table": "{key}", "a": 1}'}), read, ("DELETE /{key}", {})],
         [create, ("POST /{key}/purge", {"path": "/{key}/purge?keep={key}"}), read],
     ]
     assert found.deletions == {"DELETE /{key}": {}}

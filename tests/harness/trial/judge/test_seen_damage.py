@@ -65,5 +65,5 @@ def test_a_cohort_that_the_time_limit_has_ended_fails_if_it_had_confirmed_damage
 
 
 def test_a_run_without_a_difference_stores_nothing(tmp_path):
-    run_until_first_long_wait(Store(), run := RunDirectory(tmp_path))
+    run_until_first_long_wait(Store(), run := RunDirectory(tmp_path), 1000)
     assert not (run.answers.exists() or seen_damage(run))

@@ -89,13 +89,14 @@ def test_a_bad_cohort_is_rejected_before_any_node_starts(settings, message):
         Prepared.of(trial_of("kill", **settings))
 
 
-@pytest.mark.parametrize(("loading_s", "errors"), [(20, set()), (100, {"describe: loads"})])
+@pytest.mark.parametrize(("loading_s", "errors"), [(20, set()), (100, {"describe is gone"})])
 def test_a_node_may_answer_before_it_has_loaded_its_objects(loading_s, errors):
-    def loads_slowly(cart, kind):
-        cart["loads"] = -1
-        asyncio.get_running_loop().call_later(loading_s, cart.update, {"loads": 0})
+    class Loading(Store):
+        def _recover(self, kind):
+            carts, self.replicas[1], self.down = self.replicas[1], {}, ()
+            asyncio.get_running_loop().call_later(loading_s, self.replicas[1].update, carts)
 
-    store = Store(loads_slowly)
+    store = Loading()
     store.timeout_s = 30
     assert errors_of(store.run(trial_of("terminate", objects=6))) == errors
 

@@ -75,8 +75,10 @@ def test_a_remaining_time_may_not_grow(gain_s, verdict):
     assert verdict_of(judged(Counting(case_of()))) == verdict
 
 
-@pytest.mark.parametrize(("lines", "verdict"), [([], "UNKNOWN"), (["[operations.create] expires = true"], "VALID")])
-def test_an_expiry_with_an_error_of_its_own_needs_only_its_line(lines, verdict):
+@pytest.mark.parametrize(
+    ("lines", "advice"), [([], "expires = true"), (["[operations.create] expires = true"], "return None")]
+)
+def test_an_expiry_with_an_error_of_its_own_is_unknown_and_names_the_remedy(lines, advice):
     class Expiring(DeclaredStore):
         async def describe(self, client, key):
             if (shelf := self._shelf(client.node.id, key)) and now() > shelf["created_at"] + 1.2:
@@ -84,8 +86,8 @@ def test_an_expiry_with_an_error_of_its_own_needs_only_its_line(lines, verdict):
             return await super().describe(client, key)
 
     result = judged(Expiring(case_of(), lines))
-    assert verdict_of(result) == verdict
-    assert lines or "expires = true" in doubts_in(result)[0]
+    assert verdict_of(result) == "UNKNOWN"
+    assert advice in doubts_in(result)[0]
 
 
 @pytest.mark.parametrize(("lines", "waits_s"), [((), 0.25), ((0.1,), 0.1), ((0.5,), 0.5)])

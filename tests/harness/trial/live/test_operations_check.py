@@ -30,9 +30,9 @@ def now():
 
 
 class Store:
-    """Tables on three replicas. `extra` adds fields to an answer, and a table disappears after `lifetime_s`."""
+    """Tables on three replicas. `extra` adds fields to an answer."""
 
-    def __init__(self, *, extra=lambda node: {}, lifetime_s=1e9, ignore=(), survives=("kill",), grows=(), resets=False):
+    def __init__(self, *, extra=lambda node: {}, ignore=(), survives=("kill",), grows=(), resets=False):
         self.replicas = {node.id: {} for node in NODES}
         self.has_engine = False
         self.driver = type("Tables", (Driver,), {"survives_on_all_nodes": survives})()
@@ -44,7 +44,7 @@ class Store:
             @operation()
             async def create(self, key, value):
                 for tables in store.replicas.values():
-                    tables.setdefault(key, {"rows": [], "next": 1, "until": now() // 10 * 10 + lifetime_s})
+                    tables.setdefault(key, {"rows": [], "next": 1})
 
             @operation()
             async def add_row(self, key, value):
@@ -64,7 +64,7 @@ class Store:
             @operation(reads=True, ignore=ignore, grows=grows)
             async def describe(self, key):
                 table = store.replicas[self.node.id].get(key)
-                return table and now() < table["until"] and deepcopy(table) | store.extra(self.node.id)
+                return table and deepcopy(table) | store.extra(self.node.id)
 
         self.workload = OperationsWorkload(kind=Tables, open_http=LeanHttp)
 
@@ -154,7 +154,7 @@ def test_a_field_that_a_restart_changes_can_be_declared(ignore, names):
 
 def test_the_order_of_a_list_is_reported_and_not_compared():
     verdict, _, ignored = Store(extra=lambda node: {"peers": [1, 2] if node == 1 else [2, 1]}).after(lambda _: None)
-    assert (names_in(verdict), ignored) == ([], ["the order of peers of describe, which varied"])
+    assert (names_in(verdict), ignored) == ([], ["the order of peers of describe, which differed without a fault"])
 
 
 @pytest.mark.parametrize(("survives", "names"), [(("kill",), ["answer-changed"]), ((), [])])
@@ -197,8 +197,9 @@ def test_a_lost_table_and_a_fallen_counter_are_different_problems():
 
 def test_a_counter_may_be_low_while_all_nodes_recover():
     def replay_logs(store):
-        end = now() + 20
-        store.extra = lambda node: {"next": 0} if now() < end else {}
+        for table in (table for tables in store.replicas.values() for table in tables.values()):
+            asyncio.get_running_loop().call_later(20, table.update, {"next": table["next"]})
+            table["next"] = 0
 
     assert not Store(grows=["next"]).after(replay_logs)[0].anomalies
 
@@ -206,12 +207,6 @@ def test_a_counter_may_be_low_while_all_nodes_recover():
 def test_a_changed_answer_is_dated_from_the_earlier_one_so_that_the_faults_between_can_explain_it():
     (anomaly,) = Store().after(lambda store: store.forget_counters(1, 2, 3))[0].anomalies
     assert anomaly.detail["last_ns"] - anomaly.detail["first_ns"] >= 40e9
-
-
-def test_state_that_expires_without_a_fault_is_not_lost():
-    verdict, _, ignored = Store(lifetime_s=25).after(lambda store: None)
-    assert not verdict.anomalies
-    assert "because it changed without one" in ignored[0]
 
 
 @pytest.mark.parametrize(("seconds", "names"), [(10, []), (1000, ["request-hangs"])])

@@ -73,7 +73,6 @@ class Rules:
     omitted: frozenset[str] = frozenset()
     reads: frozenset[str] = frozenset()
     changes: frozenset[str] = frozenset()
-    replays_logins: bool = True
 
     def is_read(self, kind: str) -> bool:
         return kind in self.reads or (kind.partition(" ")[0] in READ_METHODS and kind not in self.changes)
