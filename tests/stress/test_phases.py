@@ -4,10 +4,10 @@ import pytest
 from tests.stress.test_session import DEADLINE
 
 from seatrial.cli.stress_command import store_for
-from seatrial.stress.present.progress import Progress
 from seatrial.stress.session import Session
 from seatrial.stress.settings import Settings
 from seatrial.stress.suites.model import Case, Invocation, Program, Suite
+from seatrial.text.display import Display
 
 # Natively, the test waits for its worker, so that no native run can show the failure.
 ONLY_UNDER_ENGINE = DEADLINE.replace(
@@ -32,7 +32,7 @@ def test_the_default_stores_a_failure_that_needs_a_delay_and_stays_valid(project
     store = store_for(command, settings, tmp_path)
     (project.root / "found").mkdir()
     result = store.publish(
-        CountingSession(suite, settings, store, Progress(None)).run(["./test"]), project.root / "found"
+        CountingSession(suite, settings, store, Display(None)).run(["./test"]), project.root / "found"
     )
     (failure,) = result.conditional
     assert (result.validity, result.findings, result.omitted_phases) == ("VALID", (), ())

@@ -154,8 +154,9 @@ def test_the_source_tells_a_go_error_from_a_log_line(tmp_path):
     assert (reading.ran, reading.skipped) == (2, 1)
 
 
-def test_a_go_timeout_has_the_stacks_with_the_tests_own_first():
-    (failure,) = read(GO_TIMEOUT, 2, ".").failures
+@pytest.mark.parametrize("labels", ["]:", '] {node: a, role: "[x]"}:', ' labels:{"node": "a"}]:'])
+def test_a_go_timeout_has_the_stacks_with_the_tests_own_first(labels):
+    (failure,) = read(GO_TIMEOUT.replace("]:", labels).replace("select, 10 minutes", "select"), 2, ".").failures
     assert (failure.test, failure.symptom) == ("TestStuck", Symptom.TIMEOUT)
     assert [(one.count, one.waits_for, one.frames) for one in failure.stuck] == [
         (1, "sync.Mutex.Lock", (Place("/home/me/raft/raft_test.go", 12, "raft.TestStuck"),)),

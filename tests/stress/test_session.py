@@ -54,13 +54,16 @@ int main(void) {
 }
 """
 # It starts a test program as nextest does: through the runner, first for its list, and then for each test.
-NEXTEST = """import json, os, subprocess, sys
+NEXTEST = """import os, subprocess, sys
 if "-vV" in sys.argv:
     sys.exit(print("host: any"))
-program = [*json.loads(sys.argv[3].partition("runner=")[2]), os.path.abspath("program")]
+program = [*os.environ["CARGO_TARGET_ANY_RUNNER"].split(), os.path.abspath("program")]
 os.environ.update(NEXTEST="1", NEXTEST_BINARY_ID="a::b")
-for name in subprocess.check_output([*program, "--list", "--format", "terse"], text=True).split()[::2]:
-    subprocess.run([*program, "--exact", name.rstrip(":"), "--nocapture"], check=True)
+names = subprocess.check_output([*program, "--list", "--format", "terse"], text=True).split()[::2]
+print(f"    Starting {len(names)} tests across 1 binary")
+for name in [name.rstrip(":") for name in names]:
+    if name != os.environ.get("WRAPPED"):
+        subprocess.run([*program, "--exact", name, "--nocapture"], check=True)
 """
 TWO_BUGS = """#include <assert.h>
 #include <sys/random.h>
@@ -293,6 +296,13 @@ def test_each_test_that_nextest_starts_is_a_case(project):
     result = project.stress("./cargo", "nextest", "run", runs=1)
     states = [(case["group"], case["name"], case["state"]) for case in result["cases"]]
     assert states == [("a::b", "bad", "failed"), ("a::b", "good", "passed")]
+    wrapped = project.stress("./cargo", "nextest", "-P", "ci", "run", runs=1, WRAPPED="bad")
+    assert (wrapped["validity"], "a wrapper script has run 1 test" in wrapped["reason"]) == ("UNKNOWN", True)
+
+
+def test_the_junit_file_may_be_in_a_new_output_directory(project):
+    assert project.stress("true", runs=1, options=["--out=new", "--junit=new/junit.xml"])["validity"] == "VALID"
+    assert (project.root / "new/junit.xml").exists()
 
 
 def test_a_pattern_fails_a_program_that_exits_with_zero(project):

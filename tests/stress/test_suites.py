@@ -1,6 +1,6 @@
 import pytest
 
-from seatrial.stress.suites import go_tests
+from seatrial.stress.suites import ctest_tests, go_tests
 from seatrial.stress.suites.discovery import Kind, command_here, is_for_a_test_tool, kind_of
 from seatrial.stress.suites.model import Invocation
 
@@ -17,6 +17,10 @@ def invocation(line, **environment):
         ("go run test", {}, Kind.OTHER, False),
         ("cargo +nightly --color never t", {}, Kind.CARGO_TEST, False),
         ("cargo nextest run --lib", {}, Kind.NEXTEST, False),
+        ("cargo nextest -v -P ci --color=never r", {}, Kind.NEXTEST, False),
+        ("cargo-nextest nextest run", {}, Kind.NEXTEST, False),
+        ("cargo nextest -P run list", {}, Kind.OTHER, False),
+        ("ctest -- --repeat", {}, Kind.CTEST, False),
         ("cargo nextest list", {}, Kind.OTHER, False),
         ("ctest --test-dir build -R raft", {}, Kind.CTEST, False),
         ("ctest -T memcheck", {}, Kind.OTHER, False),
@@ -49,6 +53,11 @@ def test_a_pattern_is_split_as_go_splits_it(pattern, alternatives):
 def test_only_gos_own_exec_flag_is_removed():
     arguments = ("go", "test", "-exec", "x y", "--exec=z", "-race", "-args", "-exec", "kept")
     assert go_tests.without_exec(arguments) == ("go", "test", "-race", "-args", "-exec", "kept")
+
+
+def test_a_flag_for_ctest_comes_before_the_arguments_that_it_forwards():
+    assert ctest_tests.with_flags(invocation("ctest -j2 -- -x"), "-V").arguments == ("ctest", "-j2", "-V", "--", "-x")
+    assert ctest_tests.with_flags(invocation("ctest -j2"), "-V").arguments == ("ctest", "-j2", "-V")
 
 
 def test_the_variables_of_env_join_the_environment():

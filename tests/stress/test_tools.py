@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -192,6 +193,13 @@ def test_each_rust_test_runs_alone_and_doctests_are_counted(cargo):
     assert result["left_out"] == {"doctest": 1}
     assert result["findings"][0]["message"] == "lib.rs:9: it ran"
     assert states(cargo.stress("cargo", "test", "five", "--", "--skip", "more")) == {"five": "passed"}
+
+
+@pytest.mark.parametrize("runner", ['"false"', '["false", "--flag"]'])
+def test_a_runner_in_cargos_configuration_is_replaced(cargo, runner):
+    host = re.search(r"host: (\S+)", run(cargo, "cargo", "-vV").stdout)[1]
+    cargo.write(".cargo/config.toml", f"[target.{host}]\nrunner = {runner}\n")
+    assert states(cargo.stress("cargo", "test", "--lib", "five_more", runs=1)) == {"five_more": "passed"}
 
 
 def test_a_rust_deadlock_is_confirmed_natively_at_once(cargo):

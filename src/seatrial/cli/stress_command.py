@@ -24,9 +24,7 @@ from seatrial.harness.trial.settings.output_directory import new_output
 from seatrial.harness.trial.settings.table import BadTrial
 from seatrial.output_files import obstacle_to_output, write_output
 from seatrial.stress.phases import OVERTIME_SHARE
-from seatrial.stress.present.colors import wants_color
 from seatrial.stress.present.junit import format_junit
-from seatrial.stress.present.progress import Progress
 from seatrial.stress.present.runner_output import print_for_tool, status_for_tool
 from seatrial.stress.present.screen import format_summary
 from seatrial.stress.result import StressResult
@@ -37,7 +35,9 @@ from seatrial.stress.storing import Recipe, Store, unstored
 from seatrial.stress.suites import discovery, go_tests
 from seatrial.stress.suites.model import CannotStress, Invocation
 from seatrial.stress.tracks import ProgramTracks
+from seatrial.text.display import Display
 from seatrial.text.preparations import preparations
+from seatrial.text.screen import wants_color
 from seatrial.text.surrogates import encode_json
 from seatrial.text.terminal import printable, without_colors
 from seatrial.text.wording import plural
@@ -68,18 +68,18 @@ def stress_command(arguments: Sequence[str], settings: Settings, outputs: Output
     outputs = replace(outputs, runner=outputs.runner or discovery.is_for_a_test_tool(command))
     if outputs.runner and discovery.only_lists(command):
         return _become(command)
-    if outputs.junit is not None and (obstacle := obstacle_to_output(outputs.junit)):
-        raise BadTrial(f"--junit {outputs.junit}: {obstacle}")
     if go_tests.is_started_by_go(arguments) and (timeout_s := go_tests.timeout_of(command)):
         longest_limit_s = (timeout_s + GO_GRACE_S) / (1 + OVERTIME_SHARE)
         settings = replace(settings, time_limit_s=min(settings.time_limit_s, longest_limit_s))
     with ExitStack() as stack:
         # A tool starts its runner for many programs, so each of them gets its own directory below --out.
         root = stack.enter_context(new_output(outputs.out, Path())) if outputs.out and not outputs.runner else None
+        if outputs.junit is not None:
+            _require_place_for_junit(outputs.junit, outputs.out)
         scratch = stack.enter_context(scratch_directory())
         store = store_for(discovery.rebuilding(command), settings, scratch)
         settings = replace(settings, keeps_output=outputs.runner)
-        result, programs = _stress(command, settings, store, scratch, Progress(None if outputs.runner else sys.stderr))
+        result, programs = _stress(command, settings, store, scratch, Display(None if outputs.runner else sys.stderr))
         if root or result.findings or result.conditional:
             try:
                 root = root or stack.enter_context(new_output(None, default_directory(command, outputs.out)))
@@ -88,6 +88,14 @@ def stress_command(arguments: Sequence[str], settings: Settings, outputs: Output
             except OSError as error:
                 result = unstored(result, f"{explain(error)}; choose a directory with --out")
     return _print(command, result, programs, outputs)
+
+
+def _require_place_for_junit(file: Path, out: Path | None) -> None:
+    """Raise BadTrial if the file cannot be written. It may be in `out`, which need not exist yet."""
+    if out is not None and file.parent.resolve() == out.resolve():
+        out.mkdir(parents=True, exist_ok=True)
+    if obstacle := obstacle_to_output(file):
+        raise BadTrial(f"--junit {file}: {obstacle}")
 
 
 def _write_page(result: StressResult) -> None:
@@ -128,7 +136,7 @@ def default_directory(command: Invocation, parent: Path | None = None) -> Path:
 
 
 def _stress(
-    command: Invocation, settings: Settings, store: Store, scratch: Path, progress: Progress
+    command: Invocation, settings: Settings, store: Store, scratch: Path, progress: Display
 ) -> tuple[StressResult, Sequence[ProgramTracks]]:
     try:
         require_engine()

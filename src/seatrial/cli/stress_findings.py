@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -21,8 +21,6 @@ from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
 from seatrial.harness.trial.settings.output_directory import new_output
 from seatrial.harness.trial.settings.table import BadTrial
 from seatrial.stress.directories import failures_in
-from seatrial.stress.present.colors import as_colored_text, wants_color
-from seatrial.stress.present.progress import Progress
 from seatrial.stress.present.screen import VERDICT_STYLES, paragraphs_of
 from seatrial.stress.present.wording import command_for, describe_event
 from seatrial.stress.result import Validity
@@ -31,8 +29,9 @@ from seatrial.stress.storing import StoredFailure
 from seatrial.stress.suites.discovery import inherited_environment
 from seatrial.stress.suites.model import CannotStress
 from seatrial.stress.verifying import Answer, Verification, Verifier
+from seatrial.text.display import Display
 from seatrial.text.ending import GAP, Step, next_steps, row
-from seatrial.text.screen import Paragraph, as_text
+from seatrial.text.screen import Paragraph, as_text, wants_color
 from seatrial.text.terminal import printable, printable_line, without_colors
 from seatrial.text.wording import plural
 
@@ -157,8 +156,9 @@ def _verify_one(
         command = failure.rebuilding(inherited_environment())
         with commands.scratch_directory() as scratch, ExitStack() as stack:
             store = commands.store_for(command, settings, scratch)
-            verifier = Verifier(failure, command, settings, store, Progress(sys.stderr))
-            verification, result = verifier.run(scratch, allow_code=allow_code)
+            with closing(Display(sys.stderr)) as progress:
+                verifier = Verifier(failure, command, settings, store, progress)
+                verification, result = verifier.run(scratch, allow_code=allow_code)
             if result and result.findings:
                 root = root or stack.enter_context(new_output(None, commands.default_directory(command)))
                 root.mkdir(exist_ok=True)
@@ -188,4 +188,4 @@ def _verification_rows(answer: Answer, verifications: Sequence[Verification]) ->
 
 
 def _print(paragraphs: Sequence[Paragraph]) -> None:
-    print(as_colored_text(paragraphs) if wants_color(sys.stdout) else as_text(paragraphs))
+    print(as_text(paragraphs, in_color=wants_color(sys.stdout)))

@@ -96,6 +96,7 @@ class Cause(Enum):
     NEIGHBOURS_DID_NOT_REACH_IT = auto()
     # The causes that concern a whole case
     CANNOT_START = auto()
+    WRAPPED_BY_NEXTEST = auto()
     USAGE_ERROR = auto()
     CACHED_RESULT = auto()
     ENGINE_LIMIT = auto()

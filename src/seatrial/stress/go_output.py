@@ -29,7 +29,7 @@ ENTRY: Final = re.compile(r" {4}(?P<file>[^\s:]+\.go):(?P<line>\d+): ?(?P<text>.
 FAILING_CALL: Final = re.compile(r"\b(t|tb|b|f|T\(\))\.(Fatal|Error|Fail)|\b(require|assert|must)\.")
 LOGGING_CALL: Final = re.compile(r"\.Logf?\(")
 LOG_LINE: Final = re.compile(r"\d\d:\d\d:\d\d|\[(TRACE|DEBUG|INFO|WARN|ERR|ERROR)\]")
-GOROUTINE: Final = re.compile(r"^goroutine \d+ [^\[\n]*\[([^\],]*).*\]:\n((?:.+\n?)*)", re.MULTILINE)
+GOROUTINE: Final = re.compile(r"^goroutine \d+ [^\[\n]*\[(.*?)(?:\]|,| labels:).*:\n((?:.+\n?)*)", re.MULTILINE)
 FRAME: Final = re.compile(r"^ *(?!created by )(\S+)\(.*\)\n\s+(.+\.(?:go|s)):(\d+)", re.MULTILINE)
 STANDARD_LIBRARY: Final = re.compile(r"(?m)^\s+(.*?)(?:testing/testing|runtime/proc)\.go:\d+")
 # A goroutine in one of these states is more likely to be the cause of a hang than one that waits for work.

@@ -15,11 +15,11 @@ from seatrial.errors import CannotRunHere
 from seatrial.stress import rates
 from seatrial.stress.failures import Identity
 from seatrial.stress.phases import delay_in_turn
-from seatrial.stress.present.progress import Progress
 from seatrial.stress.result import Rate
 from seatrial.stress.session import POLL_S
 from seatrial.stress.settings import Settings
 from seatrial.stress.storing import StoredFailure
+from seatrial.text.display import Display
 from seatrial.text.preparations import preparations
 
 
@@ -30,7 +30,7 @@ class NoStoredProgram(Exception):
 class Measurement:
     """One use of the workers on a stored program. It ends at the time limit of its settings."""
 
-    def __init__(self, failure: StoredFailure, settings: Settings, progress: Progress, *, allow_code: bool) -> None:
+    def __init__(self, failure: StoredFailure, settings: Settings, progress: Display, *, allow_code: bool) -> None:
         """Raises NoStoredProgram."""
         try:
             self._stored = Stored.open(failure.directory)

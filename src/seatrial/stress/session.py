@@ -24,7 +24,6 @@ from seatrial.stress.agenda import Agenda, FollowUp, Scheduled, Task
 from seatrial.stress.controls import Moment, run_controls
 from seatrial.stress.follow_up import follow_up
 from seatrial.stress.observations import judge_tracks, judged_failures, judgement_of
-from seatrial.stress.present.progress import Progress
 from seatrial.stress.present.reasons import End
 from seatrial.stress.present.results import result_of
 from seatrial.stress.result import StressResult
@@ -33,6 +32,7 @@ from seatrial.stress.settings import Settings
 from seatrial.stress.storing import Store
 from seatrial.stress.suites.model import Case, Program, Suite
 from seatrial.stress.tracks import Inquiry, ProgramTracks, Source, Track
+from seatrial.text.display import Display
 from seatrial.text.preparations import preparations
 from seatrial.text.wording import plural
 
@@ -50,7 +50,7 @@ class Session:
         suite: Suite,
         settings: Settings,
         store: Store,
-        progress: Progress,
+        progress: Display,
         source_for: Callable[[Planner], Source] = lambda planner: planner,
     ) -> None:
         self._suite = suite

@@ -23,7 +23,6 @@ from seatrial.engine.schedules import DELAYS_NS, Hold, Planner, Schedule
 from seatrial.frames import Frame
 from seatrial.stress import rates
 from seatrial.stress.measuring import Measurement, NoStoredProgram
-from seatrial.stress.present.progress import Progress
 from seatrial.stress.present.reasons import as_option
 from seatrial.stress.present.wording import describe_delay, describe_hold, describe_rate
 from seatrial.stress.recognizing import Watch
@@ -36,6 +35,7 @@ from seatrial.stress.storing import Store, StoredFailure
 from seatrial.stress.suites.discovery import suite_of
 from seatrial.stress.suites.model import CannotStress, Case, Invocation, Program, Suite
 from seatrial.stress.tracks import Source
+from seatrial.text.display import Display
 from seatrial.text.preparations import preparations
 from seatrial.text.wording import plural
 
@@ -154,7 +154,7 @@ class Verifier:
     """The verification of one failure. `command` builds today's tests."""
 
     def __init__(
-        self, failure: StoredFailure, command: Invocation, settings: Settings, store: Store, progress: Progress
+        self, failure: StoredFailure, command: Invocation, settings: Settings, store: Store, progress: Display
     ) -> None:
         self._failure = failure
         self._command = command

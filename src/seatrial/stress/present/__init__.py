@@ -1,1 +1,1 @@
-"""Presents a `StressResult`, and the progress towards it."""
+"""Presents a `StressResult`."""

@@ -33,6 +33,9 @@ SENTENCES: Final = {
     Cause.NEIGHBOURS_DID_NOT_END: "it fails alone, and with its neighbours its program had not ended after {0}",
     Cause.NEIGHBOURS_DID_NOT_REACH_IT: "it fails alone, and with its neighbours it is skipped or never reached",
     Cause.CANNOT_START: "it cannot start: {subjects}",
+    Cause.WRAPPED_BY_NEXTEST: (
+        'a wrapper script has run {subjects} without Seatrial; set target-runner = "within-wrapper" in its definition'
+    ),
     Cause.USAGE_ERROR: "it rejected its arguments: {subjects}",
     Cause.CACHED_RESULT: "it reported a cached result, which is no test; switch its cache off ({subjects})",
     Cause.ENGINE_LIMIT: "it met a limit of the engine: {subjects}",

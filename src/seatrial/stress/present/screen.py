@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.stress.directories import REPORT
-from seatrial.stress.present.colors import BOLD, GREEN, RED, YELLOW, as_colored_text
 from seatrial.stress.present.reasons import as_option
 from seatrial.stress.present.wording import (
     command_for,
@@ -37,26 +36,25 @@ NAMES_MAX: Final = 3
 NOTES_MAX: Final = 2
 # On a full screen, the parts of the highest rank are shortened first.
 FIRST_FINDING, CAUSES, FURTHER_FINDINGS, EXTRAS = range(4)
-VERDICT_STYLES: Final = {"VALID": GREEN, "INVALID": RED, "UNKNOWN": YELLOW}
+VERDICT_STYLES: Final = {"VALID": "bold green", "INVALID": "bold red", "UNKNOWN": "bold yellow"}
 OMITTED_PHASES: Final = {Phase.DELAYS: "delays (--slow)", Phase.TOGETHER: "holds with the tests together (--together)"}
 
 
 def format_summary(result: StressResult, *, verbose: bool = False, in_color: bool = False) -> str:
     """Return the screen with as many failures as fit, or with all details."""
-    format_text = as_colored_text if in_color else as_text
     end = [*_causes(result, verbose=verbose), *_counts(result, verbose=verbose), *_remarks(result, verbose=verbose)]
     end += [*next_steps(_steps(result), EXTRAS), _verdict(result)]
     if verbose:
         parts = [part for one in result.findings for part in (*_story(result, one, verbose=True), GAP)]
         parts += [_heading_of_conditional(result)] if result.conditional else []
         parts += [part for one in result.conditional for part in (*_story(result, one, verbose=True), GAP)]
-        return format_text([*parts, *end], None)
+        return as_text([*parts, *end], in_color=in_color)
     for shown in range(FINDINGS_MAX, 0, -1):
         parts = [*_findings(result, shown), *_conditional(result, min(shown, 2) if result.findings else shown)]
         paragraphs = [*parts, GAP, *end] if parts else end
         if rows_of([as_text(paragraphs, ROWS_MAX)], terminal_columns()) <= ROWS_MAX:
             break
-    return format_text(paragraphs, ROWS_MAX)
+    return as_text(paragraphs, ROWS_MAX, in_color=in_color)
 
 
 def _story(result: StressResult, finding: Finding, *, verbose: bool = False) -> Iterator[Paragraph]:
@@ -98,14 +96,16 @@ def _heading_of_conditional(result: StressResult) -> Paragraph:
     options += ["--together"] if any(finding.with_neighbours for finding in result.conditional) else []
     count = len(result.conditional)
     subject = plural(count, "further failure" if result.findings else "failure")
-    return Paragraph("", f"{subject} {'counts' if count == 1 else 'count'} only with {' or '.join(options)}:", YELLOW)
+    return Paragraph(
+        "", f"{subject} {'counts' if count == 1 else 'count'} only with {' or '.join(options)}:", "bold yellow"
+    )
 
 
 def paragraphs_of(finding: Finding, title: str, *, verbose: bool) -> Iterator[Paragraph]:
     is_first = finding.number == 1
     rank = FIRST_FINDING if is_first else FURTHER_FINDINGS
     heading = _line(f"{describe_subject(finding, title)} {describe_rate(finding)}", str(finding.number), keep=3)
-    yield replace(heading, style=BOLD if finding.is_conditional else RED)
+    yield replace(heading, style="bold" if finding.is_conditional else "bold red")
     yield _line(finding.message, keep=2 if is_first else 1, rank=FURTHER_FINDINGS)
     yield _line(describe_need(finding), keep=3 if is_first else 1, rank=rank)
     for place, callers in enumerate(describe_callers(finding)):

@@ -15,31 +15,32 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from seatrial.stress.present.progress import Progress
 from seatrial.stress.reading import last_lines
 from seatrial.stress.suites import capture
 from seatrial.stress.suites.model import CannotStress, Invocation
+from seatrial.text.display import Display
 from seatrial.text.wording import plural
 
 STATUS_BYTES: Final = 500
-SOCKET: Final = "capture"
 POLL_S: Final = 0.05
 REQUEST_TIMEOUT_S: Final = 60
 STOP_TIMEOUT_S: Final = 5
 
 
-def runner_in(scratch: Path) -> list[str]:
-    """Return the command that the build tool must put before each test program."""
-    return [sys.executable, "-I", "-S", capture.__file__, str(scratch / SOCKET)]
+def build(
+    with_runner: Callable[[str], Invocation],
+    scratch: Path,
+    on_program: Callable[[Invocation], bytes],
+    progress: Display,
+) -> str:
+    """Run a build tool, and return its output. Raises CannotStress.
 
-
-def build(tool: Invocation, scratch: Path, on_program: Callable[[Invocation], bytes], progress: Progress) -> str:
-    """Run a build tool that uses `runner_in(scratch)`, and return its output. Raises CannotStress.
-
-    The tool takes the result of `on_program` for the output of a test program that has passed. A build has no time
-    limit, as it has none without Seatrial.
+    `with_runner` returns the tool's command, given the command that it must put before each test program. The tool
+    takes the result of `on_program` for the output of a test program that has passed. A build has no time limit, as it
+    has none without Seatrial.
     """
-    with _listening(scratch) as listener, tempfile.TemporaryFile(dir=scratch) as log:
+    with _listening(scratch) as (listener, runner), tempfile.TemporaryFile(dir=scratch) as log:
+        tool = with_runner(runner)
         try:
             process = subprocess.Popen(
                 tool.arguments,
@@ -76,17 +77,23 @@ def _status(log: int, programs: int, spent_s: float) -> str:
 
 
 @contextmanager
-def _listening(scratch: Path) -> Iterator[socket.socket]:
-    directory = os.open(scratch, os.O_PATH)
-    try:
-        with socket.socket(socket.AF_UNIX) as listener:
-            listener.bind(f"/proc/self/fd/{directory}/{SOCKET}")  # The whole path may be too long for an address.
+def _listening(scratch: Path) -> Iterator[tuple[socket.socket, str]]:
+    """Yield a socket, and the command of the runner that connects to it.
+
+    A tool would split a path at its spaces, and a socket's address must be short. So all paths lead through /proc.
+    """
+    with tempfile.TemporaryDirectory(dir=scratch) as directory, socket.socket(socket.AF_UNIX) as listener:
+        Path(directory, "python").symlink_to(os.path.realpath(sys.executable))
+        Path(directory, "capture.py").symlink_to(capture.__file__)
+        descriptor = os.open(directory, os.O_PATH)
+        try:
+            short = f"/proc/{Path('/proc/self').readlink()}/fd/{descriptor}"
+            listener.bind(f"{short}/socket")
             listener.listen(socket.SOMAXCONN)
             listener.settimeout(POLL_S)
-            yield listener
-    finally:
-        os.close(directory)
-        (scratch / SOCKET).unlink(missing_ok=True)
+            yield listener, f"{short}/python -I -S {short}/capture.py {short}/socket"
+        finally:
+            os.close(descriptor)
 
 
 def _serve_one(listener: socket.socket, on_program: Callable[[Invocation], bytes]) -> bool:

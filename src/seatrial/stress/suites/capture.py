@@ -25,10 +25,8 @@ def main(address: str, *arguments: str) -> None:
     if is_doctest or ("--list" in arguments and "terse" in arguments and "NEXTEST" in os.environ):
         os.execv(arguments[0], arguments)  # rustdoc or nextest asks this program for its list of tests.
     request = {"arguments": arguments, "directory": os.getcwd(), "environment": original_environment()}  # noqa: PTH109
-    directory, name = os.path.split(address)
-    os.chdir(directory)  # The whole path may be too long for a socket's address.
     with socket.socket(socket.AF_UNIX) as connection:
-        connection.connect(name)
+        connection.connect(address)
         connection.sendall(json.dumps(request).encode() + b"\n")
         sys.stdout.buffer.write(connection.makefile("rb").read())
 

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-import json
 import re
 import subprocess
-from collections.abc import Sequence
+import tempfile
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from seatrial.engine.blocks.marks import has_any_mark
-from seatrial.stress.present.progress import Progress
+from seatrial.stress.evidence import Cause, Doubt
+from seatrial.stress.reading import plain
 from seatrial.stress.suites import building
-from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Program, Suite
+from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Program, Suite, before_separator
 from seatrial.stress.suites.unlisted import add_unlisted
+from seatrial.text.display import Display
+from seatrial.text.wording import plural
 
 DOCTEST: Final = re.compile(r"\(line \d+\).*: test$", re.MULTILINE)
 LISTED: Final = re.compile(r"^(\S.*): (?:test|bench|benchmark)$", re.MULTILINE)
@@ -23,6 +26,11 @@ LISTED_COUNTS: Final = re.compile(r"(\d+) tests?, (\d+) benchmarks?$", re.MULTIL
 MIMIC_MARKS: Final = (b"libtest-mimic", b"libtest_mimic")
 HARNESS_MARKS: Final = (b"RUST_TEST_THREADS", *MIMIC_MARKS)
 CARGO_VALUE_FLAGS: Final = frozenset({"--config", "--color", "-Z", "-C"})
+NEXTEST_VALUE_FLAGS: Final = frozenset(
+    {"-P", "--profile", "--color", "--manifest-path", "--config-file", "--tool-config-file", "--user-config-file"}
+)
+NEXTEST_COUNT: Final = re.compile(r"^ *Starting (\d+) tests? across ", re.MULTILINE)
+RUNNER_SETTING: Final = re.compile(r"\0--config[=\0]target\.[^\0]*\.runner *=[^\0]*")
 VALUE_FLAGS: Final = frozenset({"--skip", "--test-threads", "--color", "--format", "--logfile", "--shuffle-seed", "-Z"})
 REPLACED_FLAGS: Final = frozenset({"--skip", "--exact", "--test-threads"})
 FORMAT_FLAGS: Final = frozenset({"--format", "-q", "--quiet"})
@@ -31,23 +39,21 @@ VERSION_TIMEOUT_S: Final = 600  # rustup may first install a toolchain.
 
 def place_of_flags(arguments: Sequence[str]) -> int | None:
     """Return the index at which a further flag fits into a `cargo test` command, or None for any other command."""
-    place = _place_of_subcommand(arguments)
-    return place + 1 if place and arguments[place] in ("test", "t") else None
+    return _place_after(("test", "t"), arguments, 1, CARGO_VALUE_FLAGS) if Path(arguments[0]).name == "cargo" else None
 
 
 def place_of_nextest_flags(arguments: Sequence[str]) -> int | None:
     """Return the index at which a further flag fits into a `cargo nextest run` command, or None for any other."""
-    place = _place_of_subcommand(arguments)
-    is_run = place and tuple(arguments[place : place + 2]) in (("nextest", "run"), ("nextest", "r"))
-    return place + 2 if place and is_run else None
+    is_cargo = Path(arguments[0]).name in ("cargo", "cargo-nextest")
+    place = _place_after(("nextest",), arguments, 1, CARGO_VALUE_FLAGS) if is_cargo else None
+    return place and _place_after(("run", "r"), arguments, place, NEXTEST_VALUE_FLAGS)
 
 
-def _place_of_subcommand(arguments: Sequence[str]) -> int | None:
-    if Path(arguments[0]).name != "cargo":
-        return None
-    for place, argument in enumerate(arguments[1:], 1):
-        if not argument.startswith(("-", "+")) and arguments[place - 1] not in CARGO_VALUE_FLAGS:
-            return place
+def _place_after(names: Sequence[str], arguments: Sequence[str], start: int, value_flags: frozenset[str]) -> int | None:
+    """Return the index after the first subcommand from `start` on, if that has one of the names."""
+    for place, argument in enumerate(arguments[start:], start):
+        if not argument.startswith(("-", "+")) and arguments[place - 1] not in value_flags:
+            return place + 1 if argument in names else None
     return None
 
 
@@ -57,58 +63,78 @@ def is_started_by_cargo(program: Invocation) -> bool:
     return has_hash and "CARGO_MANIFEST_DIR" in program.environment
 
 
-def build(command: Invocation, scratch: Path, suite: Suite, progress: Progress) -> list[Case]:
+def build(command: Invocation, scratch: Path, suite: Suite, progress: Display) -> list[Case]:
     """Return a case for each target's program, and count the doctests. Raises CannotStress."""
-    place = place_of_flags(command.arguments)
-    end = command.arguments.index("--") if "--" in command.arguments else len(command.arguments)
-    settings = _runner_settings(command, scratch)
+    own = before_separator(command.arguments)
     # With --list, rustdoc names the doctests and does not run them.
-    arguments = (*command.arguments[:place], *settings, *command.arguments[place:end], "--", "--list")
+    tool = replace(command, arguments=(*own, "--", "--list", *command.arguments[len(own) + 1 :]))
     programs: list[Case] = []
 
-    def keep(program: Invocation) -> bytes:
+    def keep(program: Invocation) -> None:
         given = list(program.arguments[1:])
         given.remove("--list")
         programs.append(whole(program.with_arguments(given)))
-        return b""
 
-    tool = replace(command, arguments=(*arguments, *command.arguments[end + 1 :]))
-    suite.leave_out("doctest", len(DOCTEST.findall(building.build(tool, scratch, keep, progress))))
+    output = _build_with_runner(tool, scratch, keep, progress)
+    suite.leave_out("doctest", len(DOCTEST.findall(output)))
     return programs
 
 
-def build_for_nextest(command: Invocation, scratch: Path, progress: Progress) -> list[Program]:
+def build_for_nextest(command: Invocation, scratch: Path, progress: Display) -> list[Program]:
     """Return the tests that nextest would start. It gives each a process of its own. Raises CannotStress."""
     place = place_of_nextest_flags(command.arguments)
-    arguments = (*command.arguments[:place], *_runner_settings(command, scratch), *command.arguments[place:])
+    flags = {argument.partition("=")[0] for argument in before_separator(command.arguments)}
+    if "--archive-file" in flags and "--extract-to" not in flags:  # Nextest would delete the programs when it ends.
+        extraction = f"--extract-to={tempfile.mkdtemp(dir=scratch)}"
+        command = replace(command, arguments=(*command.arguments[:place], extraction, *command.arguments[place:]))
     cases: dict[tuple[str, str], Case] = {}
 
-    def keep(program: Invocation) -> bytes:
+    def keep(program: Invocation) -> None:
         group = program.environment.get("NEXTEST_BINARY_ID") or whole(program).group
         name = program.arguments[program.arguments.index("--exact") + 1]
         cases[group, name] = Case(name=name, group=group, invocation=program, is_one_test=True)
+
+    started = NEXTEST_COUNT.search(plain(_build_with_runner(command, scratch, keep, progress)))
+    programs = [Program([cases[key]]) for key in sorted(cases)]
+    if started and (missed := int(started[1]) - len(cases)) > 0:
+        obstacle = Doubt(Cause.WRAPPED_BY_NEXTEST, (plural(missed, "test"),))
+        programs.append(Program([Case(name="nextest", invocation=command, obstacle=obstacle)]))
+    return programs
+
+
+def _build_with_runner(tool: Invocation, scratch: Path, keep: Callable[[Invocation], None], progress: Display) -> str:
+    """Run Cargo with Seatrial's runner in place of the user's, and return its output. Raises CannotStress.
+
+    Only the variable replaces a runner of any form in a configuration file, because Cargo merges a flag with it. The
+    flag serves a target that such a file sets.
+    """
+    variable = f"CARGO_TARGET_{re.sub(r'[-.]', '_', _target_of(tool)).upper()}_RUNNER"
+
+    def on_program(program: Invocation) -> bytes:
+        environment = {name: value for name, value in program.environment.items() if name != variable}
+        keep(replace(program, environment=environment))
         return b""
 
-    building.build(replace(command, arguments=arguments), scratch, keep, progress)
-    return [Program([cases[key]]) for key in sorted(cases)]
+    def with_runner(runner: str) -> Invocation:
+        arguments = RUNNER_SETTING.sub("", "\0".join(tool.arguments)).split("\0")
+        place = place_of_flags(arguments) or place_of_nextest_flags(arguments)
+        flag = f'--config=target."cfg(not(seatrial))".runner="{runner}"'
+        environment = {**tool.environment, variable: runner}
+        return replace(tool, arguments=(*arguments[:place], flag, *arguments[place:]), environment=environment)
+
+    return building.build(with_runner, scratch, on_program, progress)
 
 
-def _runner_settings(command: Invocation, scratch: Path) -> list[str]:
-    """A runner for the exact target takes precedence. The other one serves a target that a configuration file sets."""
-    end = command.arguments.index("--") if "--" in command.arguments else len(command.arguments)
-    runner = json.dumps(building.runner_in(scratch), ensure_ascii=False)
-    targets = (json.dumps(_target_of(command, command.arguments[:end])), '"cfg(all())"')
-    return [f"--config=target.{target}.runner={runner}" for target in targets]
-
-
-def _target_of(command: Invocation, arguments: Sequence[str]) -> str:
+def _target_of(command: Invocation) -> str:
+    arguments = before_separator(command.arguments)
     given = re.search(r"\0--target[=\0]([^\0]+)", "\0".join(arguments))
     if target := given[1] if given else command.environment.get("CARGO_BUILD_TARGET"):
         return target
+    cargo = arguments[0] if Path(arguments[0]).name == "cargo" else "cargo"
     toolchain = [argument for argument in arguments[1:2] if argument.startswith("+")]
     try:
         done = subprocess.run(
-            [arguments[0], *toolchain, "-vV"],
+            [cargo, *toolchain, "-vV"],
             cwd=command.directory,
             env=command.environment,
             capture_output=True,
@@ -117,9 +143,9 @@ def _target_of(command: Invocation, arguments: Sequence[str]) -> str:
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise CannotStress(f"cannot start {arguments[0]}: {error}") from error
+        raise CannotStress(f"cannot start {cargo}: {error}") from error
     if (host := re.search(r"(?m)^host: (\S+)", done.stdout)) is None:
-        raise CannotStress(f"`{arguments[0]} -vV` names no host", done.stdout + done.stderr)
+        raise CannotStress(f"`{cargo} -vV` names no host", done.stdout + done.stderr)
     return host[1]
 
 

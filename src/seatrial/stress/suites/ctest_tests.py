@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from seatrial.stress.suites.model import Case, Invocation, Lister, Program
+from seatrial.stress.suites.model import Case, Invocation, Lister, Program, before_separator
 
 # With one of these flags, CTest does something other than running each selected test once.
 OTHER_MODES: Final = re.compile(
@@ -45,13 +45,19 @@ class _Tests(msgspec.Struct):
 
 
 def runs_tests(arguments: Sequence[str]) -> bool:
-    return Path(arguments[0]).name == "ctest" and not any(map(OTHER_MODES.match, arguments[1:]))
+    return Path(arguments[0]).name == "ctest" and not any(map(OTHER_MODES.match, before_separator(arguments)))
+
+
+def with_flags(command: Invocation, *flags: str) -> Invocation:
+    """Add flags to a `ctest` command. It forwards the arguments after `--` to the tests."""
+    own = before_separator(command.arguments)
+    return replace(command, arguments=(*own, *flags, *command.arguments[len(own) :]))
 
 
 def split(whole: Case, list_with: Lister) -> Program:
     """Return the tests of a command. If CTest lists none, the command runs whole, and then says why."""
     command = whole.invocation
-    listing = list_with(command.with_arguments([*command.arguments[1:], "--show-only=json-v1"]))
+    listing = list_with(with_flags(command, "--show-only=json-v1"))
     try:
         tests = msgspec.json.decode(listing.stdout, type=_Tests).tests
     except msgspec.DecodeError:
@@ -64,7 +70,7 @@ def split(whole: Case, list_with: Lister) -> Program:
 
 def _value_of(flag: str, command: Invocation) -> str:
     """Return the last value of a flag, or "" if the command lacks it."""
-    words = [word for argument in command.arguments for word in argument.split("=", 1)]
+    words = [word for argument in before_separator(command.arguments) for word in argument.split("=", 1)]
     values = [value for word, value in pairwise(words) if word == flag]
     return values[-1] if values else ""
 
@@ -84,7 +90,7 @@ def _default_timeout_s(command: Invocation) -> float | None:
 def _case_of(test: _Test, command: Invocation, default_timeout_s: float | None) -> Case:
     properties = {one.name: one.value for one in test.properties if (one.name, one.value) != GOOGLETEST_SKIP}
     pattern = re.sub(r"[][()\\^$.*+?|]", r"\\\g<0>", test.name)
-    through_ctest = command.with_arguments([*command.arguments[1:], "--output-on-failure", "-R", f"^{pattern}$"])
+    through_ctest = with_flags(command, "--output-on-failure", "-R", f"^{pattern}$")
     case = Case(name=test.name, group="ctest", invocation=through_ctest, is_one_test=True)
     if properties.get("DISABLED"):
         return replace(case, skipped_by_set_up=1)

@@ -15,10 +15,10 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from seatrial.stress.present.progress import Progress
 from seatrial.stress.suites import cargo_tests, ctest_tests, go_tests
 from seatrial.stress.suites.capture import original_environment
 from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Program, Suite
+from seatrial.text.display import Display
 
 RUNNER_VARIABLES: Final = ("NEXTEST", "CTEST_INTERACTIVE_DEBUG_MODE", "MESON_TEST_ITERATION")
 # With these flags, a program of Rust, Go, GoogleTest, Catch2 or doctest only lists its tests.
@@ -103,7 +103,7 @@ def suite_of(
     *,
     together: bool,
     list_with: Lister,
-    progress: Progress,
+    progress: Display,
     cover: go_tests.Coverer | None = None,
     wants: Callable[[Case], bool] = lambda program: True,
 ) -> Suite:

@@ -15,10 +15,10 @@ from typing import Final
 from seatrial.inputs.durations import seconds
 from seatrial.stress.evidence import Cause, Doubt
 from seatrial.stress.go_output import GO_MAIN
-from seatrial.stress.present.progress import Progress
 from seatrial.stress.suites import building
 from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Listing, Program, Suite
 from seatrial.stress.suites.unlisted import add_unlisted
+from seatrial.text.display import Display
 
 COVERAGE_FLAGS: Final = ("gocoverdir", "coverprofile")
 FRAMED: Final = "test2json"  # the value of -test.v with which `go test -json` starts a program
@@ -85,15 +85,16 @@ def timeout_of(program: Invocation) -> float | None:
         return None
 
 
-def build(command: Invocation, scratch: Path, suite: Suite, cover: Coverer | None, progress: Progress) -> list[Case]:
+def build(command: Invocation, scratch: Path, suite: Suite, cover: Coverer | None, progress: Display) -> list[Case]:
     """Return a case for each package's program, and add the coverage that Go has reported. Raises CannotStress."""
     if without_exec(command.arguments) != command.arguments:
         raise CannotStress("`seatrial stress -- go test` sets -exec itself; remove that flag")
     place = place_of_flags(command.arguments)
-    runner = " ".join(f'"{word}"' if "'" in word else f"'{word}'" for word in building.runner_in(scratch))
-    arguments = (*command.arguments[:place], "-exec", runner, *command.arguments[place:])
     programs: list[Case] = []
     coverage: list[str] = []
+
+    def with_runner(runner: str) -> Invocation:
+        return replace(command, arguments=(*command.arguments[:place], "-exec", runner, *command.arguments[place:]))
 
     def keep(program: Invocation) -> bytes:
         copy = scratch / f"{len(programs):04}" / Path(program.arguments[0]).name
@@ -108,7 +109,7 @@ def build(command: Invocation, scratch: Path, suite: Suite, cover: Coverer | Non
         return report
 
     try:
-        building.build(replace(command, arguments=arguments), scratch, keep, progress)
+        building.build(with_runner, scratch, keep, progress)
     except CannotStress as error:
         unbuilt = UNBUILT_PACKAGE.findall(error.output)
         if not programs or not unbuilt:

@@ -30,6 +30,11 @@ class Invocation:
         return replace(self, arguments=(self.arguments[0], *arguments))
 
 
+def before_separator(arguments: Sequence[str]) -> Sequence[str]:
+    """Return a tool's own arguments. Those after `--` are for its tests."""
+    return arguments[: arguments.index("--")] if "--" in arguments else arguments
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Case:
     """One test, or a program whose tests run together.
