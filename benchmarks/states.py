@@ -1,8 +1,7 @@
 """The changed objects that a default search compares across a fault per CPU second, beside those of another checkout.
 
 An object counts once if it accepted a change, and a whole answer about it was compared with an earlier one. CPU time
-includes all processes, the checklist and any shrinking. The count of release 0.6 is generous: it includes deleted
-objects, those of shrinking runs, and comparisons that had no fault between them.
+includes all processes, the checklist and any shrinking.
 
 Usage: python benchmarks/states.py RESULTS --against CHECKOUT [--system nats] [--budget 60s]
 """
@@ -13,69 +12,22 @@ import argparse
 import json
 import os
 import resource
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-# Release 0.6 does not count these objects. In a copy of it, these edits make its statistic `compared` count them.
-WATCH = "seatrial/harness/workloads/answer_watch.py"
-COUNTING = {
-    "self.compared = self.recalled = 0": "self.compared = self.recalled = 0; self.counted = set()",
-    "self.compared += sum(": "sum(",
-    "self.recalled += 1": "self.recalled += 1; count_object(self, question.key)",
-}
-COUNT_OBJECT = """
-def count_object(watch, key):
-    if watch._requests.keys[key].accepted:
-        watch.counted.add(key)
-        watch.compared = len(watch.counted)
-"""
-# A search deletes the runs that pass, so this keeps links to their records.
-KEEPING_RECORDS = """
-import os, pathlib, sys, tempfile
-from seatrial.cli.launcher import main
-
-def keep(event, arguments):
-    if event == "shutil.rmtree" and (record := pathlib.Path(arguments[0], "observations.json")).exists():
-        os.link(record, os.path.join(tempfile.mkdtemp(dir=os.environ["KEPT_RECORDS"]), record.name))
-
-sys.addaudithook(keep)
-main()
-"""
-
-
-def counting_source(checkout: Path, scratch: Path) -> Path:
-    """Return a directory with the package of a checkout that counts its objects."""
-    if any(checkout.glob("src/seatrial/harness/*/cohort.py")):
-        return checkout / "src"
-    copy = Path(shutil.copytree(checkout / "src", scratch / "src"))
-    text = (copy / WATCH).read_text()
-    for statement, replacement in COUNTING.items():
-        if text.count(statement) != 1:
-            sys.exit(f"{checkout} is older than release 0.6")
-        text = text.replace(statement, replacement)
-    (copy / WATCH).write_text(text + COUNT_OBJECT)
-    return copy
-
-
-def objects_of_run(observations: Path) -> int:
-    claims = json.loads(observations.read_text()).get("claims") or {}
-    return int((claims.get("operations") or {}).get("compared", 0))
 
 
 def objects_in(scratch: Path) -> int:
     result = json.loads((scratch / "search/search.json").read_text())
-    if "established" in result:
-        return sum(one["count"] for one in result["established"] if one["kind"] == "objects-recalled")
-    return sum(map(objects_of_run, scratch.rglob("observations.json")))
+    return sum(one["count"] for one in result["established"] if one["kind"] == "objects-recalled")
 
 
 def objects_per_cpu_s(checkout: Path, options: list[str], scratch: Path) -> float:
     scratch.mkdir(parents=True)
-    environment = os.environ | {"PYTHONPATH": str(counting_source(checkout, scratch)), "KEPT_RECORDS": str(scratch)}
-    command = [sys.executable, "-c", KEEPING_RECORDS, "search", *options, "--jobs=1", f"--out={scratch}/search"]
+    environment = os.environ | {"PYTHONPATH": str(checkout / "src")}
+    command = [sys.executable, "-m", "seatrial", "search", *options, "--jobs=1", f"--out={scratch}/search"]
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
     done = subprocess.run(command, env=environment, capture_output=True, text=True)
     after = resource.getrusage(resource.RUSAGE_CHILDREN)

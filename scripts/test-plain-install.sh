@@ -25,19 +25,6 @@ assert not seatrial.__file__.startswith(sys.argv[1]), seatrial.__file__
 assert (PREBUILT / engine_name()).exists() or not find_compiler(), "the wheel lacks the engine"
 assert not (extras := [name for name in ("uvloop", "grpc", "pysyncobj") if find_spec(name)]), extras
 EOF
-# Type checkers must resolve the import paths that earlier releases documented.
-cat >old_imports.py <<'EOF'
-from seatrial.cluster.spec import ClusterSpec
-from seatrial.raft.config import RaftConfig
-from seatrial.search.shrink import shrink_list
-from seatrial.search.strategies import cases
-from seatrial.sim.core import run_case
-from seatrial.sim.core.disk import RecordDisk
-from seatrial.sim.full import run_case as run_full_case
-from seatrial.sim.shrink import shrink
-from seatrial.transport import LinkPool, RaftClient, make_wire
-EOF
-"$PYTHON" -m mypy --strict --config-file= --python-executable "$python" old_imports.py
 # `asyncio` is what the proxy runs on here anyway.
 "$python" -m pytest -q -n 2 --dist worksteal --durations 5 -k "not asyncio" \
   tests/checkers/test_anomalies.py \

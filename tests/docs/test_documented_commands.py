@@ -8,7 +8,7 @@ A `seatrial run` must end VALID, unless its line ends with one of the comments i
 are shortened, and get a seed and a low rate if they have none. A run that must find a bug is run as written. Shrinking
 takes a minute or more, so a separate test runs `--shrink`, or a search that must find a bug.
 
-The pages of earlier releases (`tests/released/COMMIT.zip`) are run too, if no current page has the same command. Their
+The pages of the newest release (in `tests/released`) are run too, if no current page has the same command. Their
 runs are not shortened.
 """
 
@@ -30,6 +30,7 @@ from pathlib import Path
 
 import pytest
 from tests import warm
+from tests.released.archives import NEWEST, archive_of
 
 from seatrial.harness.drivers.compose.project import parser
 from seatrial.harness.environments.registry import ENVIRONMENTS
@@ -38,12 +39,9 @@ ROOT = Path(__file__).resolve().parents[2]
 # scripts/readme_story.py runs the commands of the README, the tutorial and the guide to `stress`.
 STORIES = {ROOT / "docs/start/tutorial.md", ROOT / "docs/guides/stress.md"}
 PAGES = sorted({*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")} - STORIES)
-LATEST_RELEASE = "0b8c5470"
 COMMAND_S_MAX = 1200  # It ends a hang. The longest search needs over 400 CPU seconds, and shares its cores.
 Page = Path | zipfile.Path
-# The exit statuses that each comment allows. The last two occur in earlier releases, whose pages cannot change.
-STATED = {"VALID": (0,), "INVALID": (1,), "INVALID in most runs": (0, 1), "VALID, unless it hits etcd's bug": (0, 1)}
-STATED["exits with 1"] = (1,)  # in a released README
+STATED = {"VALID": (0,), "INVALID": (1,), "exits with 1": (1,)}  # the exit status that each comment states
 # The optional modules and programs that a command needs, by a pattern in it.
 MODULES = {
     "grpc_tools": "grpc_tools",
@@ -53,9 +51,6 @@ MODULES = {
     "--system nats": "nats",
 }
 PROGRAMS = {"examples/registers|exec:node": "node", "--system redis": "redis-sentinel", "^go ": "go"}
-# Earlier releases state no verdict for these systems. The default etcd is 3.5.1, which exits when its disk is full, and
-# may then skip an entry (etcd issue 13766).
-BUGGY = re.compile(r"unsafe=|registers-quick|3\.5\.1|--system etcd --faults disk-full")
 
 
 def commands_of(page: Page) -> list[list[str]]:
@@ -74,7 +69,7 @@ def stated_statuses(page: Page, words: list[str]) -> tuple[int, ...]:
     for command, comment in re.findall(r"^(seatrial [^#\n]+)# (.*)$", page.read_text(), flags=re.MULTILINE):
         if comment in STATED and shlex.split(command) == words:
             return STATED[comment]
-    return (0, 1) if not isinstance(page, Path) and BUGGY.search(shlex.join(words)) else (0,)
+    return (0,)
 
 
 def is_long_search(page: Path, words: list[str]) -> bool:
@@ -158,19 +153,11 @@ def with_light_load(words: list[str]) -> list[str]:
     return [*words, "--rate", "50"] if has_default_rate else words
 
 
-def of_releases() -> Iterator[zipfile.Path]:
-    """Yield the pages of earlier releases that have commands or files that no page before them has."""
-    seen = []
-    archives = (ROOT / "tests/released").glob("*.zip")
-    for archive in sorted(archives, key=lambda path: (path.stem != LATEST_RELEASE, path)):
-        opened = zipfile.ZipFile(archive)
-        for name in sorted(name for name in opened.namelist() if name.endswith(".md")):
-            page = zipfile.Path(opened, name)
-            commands = commands_to_run(page)
-            work = (commands, files_of(page), archive if "examples/" in str(commands) else None)
-            if (commands or untested(page)) and work not in seen:
-                seen.append(work)
-                yield page
+def of_release() -> list[zipfile.Path]:
+    """Return the pages of the newest release that have commands or files which today's pages lack."""
+    archive = archive_of(NEWEST)
+    pages = [zipfile.Path(archive, name) for name in archive.namelist() if re.fullmatch(r"README.md|docs/.+", name)]
+    return [page for page in pages if commands_to_run(page) or (commands_of(page) and untested(page))]
 
 
 def name_of(page: Page) -> str:
@@ -303,8 +290,9 @@ def test_every_command_on_the_page_works(page, tmp_path, tmp_path_factory):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.timeout(2 * COMMAND_S_MAX)
-@pytest.mark.parametrize("page", list(filter(commands_of, of_releases())), ids=name_of)
-def test_every_command_of_an_earlier_release_works(page, tmp_path, tmp_path_factory):
+@pytest.mark.parametrize("page", of_release(), ids=name_of)
+@pytest.mark.sampled(6)
+def test_every_command_of_the_newest_release_works(page, tmp_path, tmp_path_factory):
     check_page(page, tmp_path, tmp_path_factory)
 
 

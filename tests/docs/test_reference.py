@@ -103,7 +103,7 @@ VERDICT_KEYS = {
     "deletions": "The trial's `deletions`, which a search finds out once.",
     "doubts": "The reasons why the run is not a pass, such as a fault that had no effect. `caused_by` is the "
     "signature of the anomaly from which a doubt follows, if there is one.",
-    "edition_warnings": "The warnings, such as what would be an anomaly if the system declared a later edition.",
+    "edition_warnings": "The warnings, which do not change the verdict.",
     "not_tested": "The things that the run omitted, each with a `kind`, a `subject` and a `text`.",
     "established": "[How much the run checked](../concepts/how-a-run-works.md#what-a-pass-established), as a `count` "
     "for each `kind` and `subject`.",
@@ -631,20 +631,13 @@ def describe_module(title: str, module: ModuleType, introduction: str, **reachab
     yield f"# {title}"
     yield introduction
     things = {name: getattr(module, name) for name in module.__all__}
-    aliases = {name: thing.__name__ for name, thing in things.items() if thing.__name__ != name}
-    aliases = {old: new for old, new in aliases.items() if new in things}
     for name, thing in (things | reachable).items():
-        if name in aliases:
-            continue
         if inspect.isclass(thing):
             yield from describe_class("cluster" if thing is scenario.ScenarioCluster else name, thing)
         else:
             yield f"## `{name}`"
             yield f"```python\n{signature(name, thing)}\n```"
             yield markdown(inspect.getdoc(thing) or "")
-    if aliases:
-        yield "## Aliases"
-        yield table(("Earlier name", "Current name"), [(f"`{old}`", f"`{new}`") for old, new in aliases.items()])
 
 
 def python_api() -> Iterator[str]:

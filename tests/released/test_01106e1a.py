@@ -1,4 +1,4 @@
-"""The stored runs, searches and explorations of release 0.7.0 work. test_later_releases.py checks its interface.
+"""The stored runs, searches and explorations of release 0.7.0 work.
 
 filtered/ is a VALID run with message filters, and drawn/ one with drawn arguments. searched/ has an accepted crash and
 a cohort's finding, shard/ is a VALID search, and merged/ is the merge of those two. killed/ is a search that got
@@ -7,17 +7,20 @@ SIGKILL after five trials. explored/ has one finding, and the digests of its bui
 
 import json
 import shutil
-import subprocess
 import tomllib
 from xml.etree import ElementTree
 
 import pytest
-from tests.released.test_later_releases import (
+from tests.released.archives import (
     NEEDS_ENGINE,
     assert_replays_exactly,
-    injected,
+    build,
+    expect,
+    keys_of,
     record_with,
-    seatrial,
+    records,
+    result_of,
+    run_copy,
     unpack,
 )
 
@@ -30,46 +33,13 @@ SEARCH += " --faults kill --jobs 1 --repeat 1 --out again"
 
 @pytest.fixture
 def stored(tmp_path):
-    unpack("01106e1a", tmp_path, {})
-    if shutil.which("cc") is None:
-        pytest.skip("the stored system requires a C compiler")
-    # A failed assertion names this path, which a stored signature expects.
-    subprocess.run(["cc", "-g", "-O1", "-o", "examples/piles", "examples/piles.c"], cwd=tmp_path, check=True)
-    return tmp_path
-
-
-def expect(directory, status, command):
-    """Run a command, require its exit status, and return its output."""
-    actual, output = seatrial(directory, *command.split())
-    assert actual == status, f"{command}\n{output}"
-    return output
-
-
-def result_of(search):
-    return json.loads((search / "search.json").read_text())
-
-
-def records(file):
-    return [json.loads(line) for line in file.read_text().splitlines()]
-
-
-def keys_of(data):
-    """Return the keys of an object, and of the objects in its lists."""
-    lists = {key: value for key, value in data.items() if isinstance(value, list)}
-    inner = ((key, one) for key, value in lists.items() for one in value if isinstance(one, dict))
-    return {*data, *(f"{key}.{name}" for key, one in inner for name in keys_of(one))}
+    return build(unpack("01106e1a", tmp_path), "examples/piles")
 
 
 @pytest.mark.parametrize(("run", "status"), [("filtered", 0), ("drawn", 0), ("searched/retry-6/seed-200001", 1)])
 def test_a_stored_run_is_reported_and_keeps_its_verdict(stored, run, status):
     expect(stored, 0, f"report {run}")
     expect(stored, status, f"check {run}")
-
-
-def run_copy(stored, run):
-    shutil.copy(stored / run / "trial.toml", stored / "copy.toml")
-    expect(stored, 0, "run copy.toml --out again")
-    assert injected(stored / "again") == injected(stored / run)
 
 
 @pytest.mark.external

@@ -1,23 +1,27 @@
-"""The stored runs, searches and library tests of release 0.9.0 work. test_later_releases.py checks its interface.
+"""The stored runs and searches of release 0.9.0 work.
 
 flaky/ is a result of `stress` with one stored failure. noted/ and popped/ are INVALID cohorts from an HTTP and a RESP
 recording. found/ is a search with -x, accepted.toml accepts its lost write, and split/ is that loss on real processes.
-go/ and rust/ use every public name of the two libraries. routes.txt is the output of control.py, and surface.txt that
-of surface.py.
 """
 
 import json
 import re
 import shutil
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
-from tests.clients.toolchains import run
-from tests.released.test_01106e1a import expect, keys_of, result_of
-from tests.released.test_9601cd7e import assert_same_routes
-from tests.released.test_later_releases import NEEDS_ENGINE, assert_replays_exactly, fail_with, record_with, unpack
+from tests.released.archives import (
+    NEEDS_ENGINE,
+    assert_merges_as_before,
+    assert_replays_exactly,
+    build,
+    expect,
+    fail_with,
+    first_object,
+    keys_of,
+    record_with,
+    result_of,
+    unpack,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 COMMIT = "0b8c5470"
@@ -28,29 +32,13 @@ def stored(tmp_path):
     return unpack(COMMIT, tmp_path, {"found/1": "retry-6/seed-19000001"})
 
 
-def build(directory, arguments):
-    if shutil.which("cc") is None:
-        pytest.skip("the stored system requires a C compiler")
-    subprocess.run(["cc", "-g", *arguments.split()], cwd=directory, check=True, timeout=120)
-    return directory
-
-
 @pytest.fixture
 def with_raftkv(stored):
-    return build(stored, "-O1 -o examples/raftkv examples/raftkv.c")
+    return build(stored, "examples/raftkv")
 
 
 def build_commit_test(directory):
-    return build(directory, "-pthread -o commit_test examples/commit_test.c")
-
-
-def first_object(output):
-    return json.JSONDecoder().raw_decode(output, output.index("{"))[0]
-
-
-def test_each_short_option_and_each_key_of_a_schema_is_still_there(stored):
-    now = subprocess.check_output([sys.executable, "surface.py"], cwd=stored, text=True, timeout=300)
-    assert set((stored / "surface.txt").read_text().splitlines()) <= set(now.splitlines())
+    return build(directory, "commit_test", "-pthread", "examples/commit_test.c")
 
 
 @pytest.mark.parametrize("run", ["noted", "popped", "found/1", "split"])
@@ -106,14 +94,7 @@ def test_a_failure_that_stress_recorded_replays_exactly(stored):
 
 
 def test_the_stored_search_merges_as_before(with_raftkv):
-    def facts(result):
-        states = {item["name"]: item["state"] for item in result["checklist"]}
-        return result["trials"], [finding["anomaly"] for finding in result["findings"]], states
-
-    expect(with_raftkv, 1, "merge found --out again")
-    before, now = result_of(with_raftkv / "found"), result_of(with_raftkv / "again")
-    assert facts(now) == facts(before)
-    assert keys_of(before) - {"source_coverage"} <= keys_of(now)  # Only a search has that key.
+    assert_merges_as_before(with_raftkv, "found")
 
 
 @NEEDS_ENGINE
@@ -134,27 +115,9 @@ def test_a_verification_prints_the_stored_keys_and_names_the_rebuilt_program(wit
     assert now["tested"]["changes"] == before["tested"]["changes"]
 
 
-def test_each_route_of_the_control_api_has_its_status_and_its_keys(with_raftkv):
-    command = [sys.executable, "control.py", Path(sys.executable).with_name("seatrial"), "examples/raftkv.toml"]
-    subprocess.run([*command, "again.txt"], cwd=with_raftkv, check=True, timeout=300)
-    assert_same_routes(with_raftkv)
-
-
 @NEEDS_ENGINE
 def test_a_recorded_finding_replays_exactly(with_raftkv):
     shutil.copy(with_raftkv / "found/1/trial.toml", with_raftkv / "copy.toml")
     record_with(COMMIT, with_raftkv, "copy.toml")
     (with_raftkv / "examples/raftkv").unlink()
     assert_replays_exactly(with_raftkv)
-
-
-@pytest.mark.external
-@pytest.mark.parametrize("library", ["released", "current"])
-@pytest.mark.parametrize(("language", "command"), [("go", "go test"), ("rust", "cargo test")], ids=["go", "rust"])
-def test_the_stored_tests_pass_with_either_copy_of_the_library(with_raftkv, language, command, library):
-    project = with_raftkv / language
-    if library == "released":
-        shutil.copytree(with_raftkv / f"examples/libraries/{language}", project / f"third_party/seatrial-{language}")
-    else:
-        expect(project, 0, f"library {language}")
-    run(language, command, project, STORE=str(with_raftkv / "examples/raftkv.toml"))

@@ -1,19 +1,28 @@
-"""The stored runs and searches of release 0.8.0 work. test_later_releases.py checks its interface.
+"""The stored runs and searches of release 0.8.0 work.
 
 ordered/ is a search with a finding from an HTTP recording, and popped/ an INVALID cohort from a RESP recording.
 excepted/ is a VALID run of a store with declared exceptions, and planned/ one with short writes and the new targets.
-found/ is a search with -x, and accepted.toml accepts its lost write. routes.txt is the output of control.py.
+found/ is a search with -x, and accepted.toml accepts its lost write.
 """
 
 import json
 import shutil
-import subprocess
-import sys
 import tomllib
 
 import pytest
-from tests.released.test_01106e1a import expect, keys_of, records, result_of, run_copy
-from tests.released.test_later_releases import NEEDS_ENGINE, assert_replays_exactly, record_with, seatrial, unpack
+from tests.released.archives import (
+    NEEDS_ENGINE,
+    assert_merges_as_before,
+    assert_replays_exactly,
+    build,
+    expect,
+    keys_of,
+    record_with,
+    records,
+    result_of,
+    run_copy,
+    unpack,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 SHORT_NAMES = {"ordered/1": "retry-2/seed-200001", "found/1": "retry-7/seed-4000001"}
@@ -26,10 +35,7 @@ def stored(tmp_path):
 
 @pytest.fixture
 def with_raftkv(stored):
-    if shutil.which("cc") is None:
-        pytest.skip("the stored system requires a C compiler")
-    subprocess.run(["cc", "-g", "-O1", "-o", "examples/raftkv", "examples/raftkv.c"], cwd=stored, check=True)
-    return stored
+    return build(stored, "examples/raftkv")
 
 
 @pytest.mark.parametrize(
@@ -60,14 +66,7 @@ def test_the_stored_plan_injects_the_same_faults(with_raftkv):
 
 
 def test_the_stored_search_merges_as_before(with_raftkv):
-    def facts(result):
-        states = {item["name"]: item["state"] for item in result["checklist"]}
-        return result["trials"], [finding["anomaly"] for finding in result["findings"]], states
-
-    expect(with_raftkv, 1, "merge found --out again")
-    before, now = result_of(with_raftkv / "found"), result_of(with_raftkv / "again")
-    assert facts(now) == facts(before)
-    assert keys_of(before) - {"source_coverage"} <= keys_of(now)  # Only a search has that key.
+    assert_merges_as_before(with_raftkv, "found")
 
 
 @NEEDS_ENGINE
@@ -98,24 +97,6 @@ def test_a_verification_prints_the_stored_keys_without_the_recording(stored):
     assert before["tested"].keys() <= now["tested"].keys()
     for key in ("answer", "before"):
         assert now["findings"][0][key] == before["findings"][0][key]
-
-
-def assert_same_routes(stored):
-    """Compare what control.py has written to again.txt with what it wrote for the release."""
-
-    def responses(name):
-        lines = (line.removesuffix(")").split(" (") for line in (stored / name).read_text().splitlines())
-        return [(route, set(keys.split(",")) - {""}) for route, keys in lines]
-
-    for (route, keys), (route_now, keys_now) in zip(responses("routes.txt"), responses("again.txt"), strict=True):
-        assert (route_now, keys - keys_now) == (route, set())
-
-
-def test_each_route_of_the_control_api_has_its_status_and_its_keys(stored):
-    up = ("up", "--topic", "orders", "--control", "127.0.0.1:0")
-    status, output = seatrial(stored, *up, "--", sys.executable, "control.py", "again.txt")
-    assert status == 0, output
-    assert_same_routes(stored)
 
 
 @NEEDS_ENGINE

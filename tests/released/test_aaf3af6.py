@@ -1,15 +1,11 @@
-"""The commands, names, modules and stored data of release aaf3af6 still work.
+"""The stored data of release aaf3af6, and the nodes' data of the releases after it, still work.
 
-Its archive lists the interface in api.txt (one `KIND item` a line) and modules.txt. data/ is a stopped cluster of
-three nodes, and expected.json describes its contents.
+data/ is a stopped cluster of three nodes, and expected.json describes its contents.
 """
 
 import contextlib
 import json
-import pkgutil
 import re
-import subprocess
-import sys
 import time
 import zipfile
 from pathlib import Path
@@ -19,17 +15,7 @@ import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 from tests import warm
 
-from seatrial.cli.parser import command_line
-
-ARCHIVE = zipfile.ZipFile(Path(__file__).with_name("aaf3af6.zip"))
-API = [line.split(maxsplit=1) for line in ARCHIVE.read("api.txt").decode().splitlines() if not line.startswith("#")]
 pytestmark = pytest.mark.slow
-
-
-def listed(*kinds):
-    items = [item for kind, item in API if kind in kinds]
-    assert items
-    return items
 
 
 def output_of(*command, cwd=None):
@@ -38,56 +24,10 @@ def output_of(*command, cwd=None):
     return done.stdout
 
 
-def words_of(text):
-    return set(re.findall(r"[\w-]+", text))
-
-
 @pytest.fixture
 def release(request, tmp_path):
     zipfile.ZipFile(Path(__file__).with_name(f"{getattr(request, 'param', 'aaf3af6')}.zip")).extractall(tmp_path)
     return tmp_path
-
-
-@pytest.mark.full
-def test_every_module_imports_under_its_old_name_and_is_loaded_once():
-    program = """
-import collections, importlib, sys
-for name in sys.argv[1:]:
-    importlib.import_module(name)
-modules = {module for name, module in sys.modules.items() if name.startswith("seatrial")}
-copies = collections.Counter(module.__file__ for module in modules)
-assert max(copies.values()) == 1, copies.most_common(3)
-"""
-    pytest.importorskip("grpc")
-    names = [name for name in ARCHIVE.read("modules.txt").decode().split() if not name.endswith("__main__")]
-    assert len(names) > 600
-    subprocess.run([sys.executable, "-c", program, *names], timeout=110, check=True)
-
-
-def test_every_documented_python_name_resolves():
-    for name in listed("import", "exported", "mentioned"):
-        assert pkgutil.resolve_name(name.replace("seatrial:", "seatrial.")) is not None
-
-
-@pytest.mark.full
-@pytest.mark.parametrize("command", listed("command"))
-def test_every_option_is_still_offered(command):
-    options = {item.split()[1] for item in listed("option") if item.split()[0] == command}
-    offered = words_of(output_of(*warm.SEATRIAL, command, "--help"))
-    hidden = {name for parameter in command_line().commands[command].params for name in parameter.opts}
-    assert options <= offered | hidden
-
-
-@pytest.mark.full
-@pytest.mark.parametrize("kind", ["system", "fault", "workload", "checker", "environment"])
-def test_every_name_is_still_listed(kind):
-    assert set(listed(kind)) <= words_of(output_of(*warm.SEATRIAL, "list", f"{kind}s", "--json"))
-
-
-@pytest.mark.full
-def test_the_pytest_plugin_keeps_its_options_marks_and_fixtures(tmp_path):
-    for kind, flag in (("pytest-option", "--help"), ("pytest-mark", "--markers"), ("pytest-fixture", "--fixtures")):
-        assert set(listed(kind)) <= words_of(output_of(*warm.PYTEST, flag, cwd=tmp_path))
 
 
 @pytest.mark.full

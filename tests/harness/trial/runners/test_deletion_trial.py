@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests import warm
 
-SERVER = Path(__file__).parents[3] / "released/witness/server.py"
+SERVER = Path(__file__).with_name("file_store.py")
 REFUSAL = "self.reply(405)"
 
 
@@ -19,7 +19,7 @@ REFUSAL = "self.reply(405)"
 )
 def test_the_trial_deletes_keys_or_says_that_it_did_not(on_delete, deletes, tmp_path):
     (tmp_path / "server.py").write_text(SERVER.read_text().replace(REFUSAL, on_delete))
-    command = [sys.executable, "-IS", "./server.py", "{data_dir}", "{peer_address}", "{http_address}", "/dev/null"]
+    command = [sys.executable, "-IS", "./server.py", "{data_dir}", "{peer_address}", "{http_address}"]
     tables = 'ports = { peer = 7000, http = 8000 }\nendpoints.http = "http://{http_address}"'
     (tmp_path / "s.toml").write_text(f'name = "s"\ncommand = {json.dumps(command)}\n{tables}')
     words = "run --system s.toml --nodes 1 --faults pause --load-shape bursts --duration 2s --seed 1 --out out --json"

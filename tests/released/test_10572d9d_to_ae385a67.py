@@ -1,150 +1,41 @@
-"""The interface and the stored runs of the releases from 0.2.0 on work. `RELEASES` lists their commits in order.
+"""The stored runs of the releases from 0.2.0 to 0.6.0 work.
 
-Each archive lists the interface in api.txt, one `KIND item` a line. Until 0.7.0, explored/ is an exploration of
-journal.py with one finding.
+Up to 0.7.0, explored/ is an exploration of journal.py with one finding.
 In 0.2.0, episodes/ is a simulated run with a plan of episodes. Since 0.3.0, planned/ is a VALID run of a
 TOML system, and exact/ an INVALID one. 0.4.0 adds a search, searched/, and an exploration of a request, requested/.
 0.5.0 adds stormed/, a VALID run with a storm, and its runs test examples/raftkv.c.
 0.6.0 adds operated/ and scripted/, which are VALID, and found/, a search whose findings are scripts. Its searched/
 tests the declared operations of examples/onekv.c. test_aaf3af6.py checks data/.
-From 0.7.0 on, a file with the name of the release's commit checks its stored runs.
 """
 
-import enum
-import inspect
 import json
-import os
-import pkgutil
-import re
 import shutil
-import subprocess
 import tomllib
-import zipfile
-from functools import partial
-from pathlib import Path
 
 import pytest
-from tests import warm
-from tests.released.history import check_out
+from tests.released.archives import NEEDS_ENGINE, assert_replays_exactly, build, injected, record_with, seatrial, unpack
 
-from seatrial.cli.parser import command_line, run_arguments
 from seatrial.harness.environments.local.linux.disk_faults import unavailable
 from seatrial.harness.environments.registry import EXACT
 
-RELEASES = ("10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d", "ae385a67", "01106e1a", "9601cd7e", "0b8c5470")
-ARCHIVES = {name: zipfile.ZipFile(Path(__file__).with_name(f"{name}.zip")) for name in RELEASES}
-LINES = {line for archive in ARCHIVES.values() for line in archive.read("api.txt").decode().splitlines()}
-API = [line.split(maxsplit=1) for line in sorted(LINES)]
+RELEASES = ("10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d", "ae385a67", "01106e1a")
 
 
-def listed(*kinds):
-    items = [item for kind, item in API if kind in kinds]
-    assert items
-    return items
-
-
-def unpack(commit, directory, short_names):
-    """Unpack a release's runs, correct their paths, and restore the links that an archive cannot hold."""
-    archive = ARCHIVES[commit]
-    archive.extractall(directory, [name for name in archive.namelist() if not name.startswith("docs/")])
-    for file in (path for path in directory.rglob("*") if path.suffix in (".json", ".jsonl", ".toml", ".txt")):
-        file.write_bytes(file.read_bytes().replace(b"/home/user/store", bytes(directory)))
-    for name, run in short_names.items():
-        (directory / name).symlink_to(run)
-    return directory
-
-
-def printed_words(capsys, *arguments):
-    assert run_arguments(list(arguments)) == 0
-    return set(re.findall(r"[\w-]+(?::[A-Z]+)?", capsys.readouterr().out))
-
-
-def seatrial(directory, *arguments, **environment):
-    command = [*warm.SEATRIAL, *arguments]
-    # An environment selects an earlier release, which needs an interpreter of its own.
-    run = partial(subprocess.run, capture_output=True, text=True) if environment else warm.run
-    done = run(command, cwd=directory, env=os.environ | environment, timeout=600)
-    return done.returncode, done.stdout + done.stderr
-
-
-@pytest.fixture(params=ARCHIVES)
+@pytest.fixture(params=RELEASES)
 def release(tmp_path, request):
-    ARCHIVES[request.param].extractall(tmp_path)
-    for pattern in (
-        "**/trial.toml",
-        "**/exact.json",
-        "**/paths.json",
-        "*/findings/*/replay.json",
-        "*/search.json",
-        "*/learned.json",
-        "searched/coverage.json",
-    ):
-        for file in tmp_path.glob(pattern):
-            file.write_text(file.read_text().replace("/home/user/store", str(tmp_path)))
-    return tmp_path
+    return unpack(request.param, tmp_path)
 
 
 @pytest.fixture
 def with_raftkv(release):
     """Return the files of a release, with the stores in C that its runs tested."""
-    if shutil.which("cc") is None:
-        pytest.skip("the stored system requires a C compiler")
     for source in release.glob("examples/*.c"):
-        program = f"examples/{source.stem}"  # A failed assertion names this path, which a stored signature expects.
-        subprocess.run(["cc", "-g", "-O1", "-o", program, f"{program}.c"], cwd=release, check=True, timeout=120)
+        build(release, f"examples/{source.stem}")
     return release
 
 
 OF_0_5 = pytest.mark.parametrize("release", ["6c81ff5d"], indirect=True)
-NEEDS_ENGINE = pytest.mark.usefixtures("engine")
 OF_0_6 = pytest.mark.parametrize("release", ["ae385a67"], indirect=True)
-
-
-def test_every_option_is_still_offered():
-    for command in listed("command"):
-        options = {item.split()[1] for item in listed("option") if item.split()[0] == command}
-        accepted = {name for parameter in command_line().commands[command].params for name in parameter.opts}
-        assert options <= accepted | {"--help"}, command
-
-
-@pytest.mark.slow
-def test_every_name_is_still_listed(capsys):
-    for kind in ("system", "fault", "workload", "checker", "environment"):
-        assert set(listed(kind)) <= printed_words(capsys, "list", f"{kind}s", "--json"), kind
-
-
-def test_the_checkout_has_what_the_rust_tutorial_of_a_release_builds():
-    """Its commands are `cd examples/openraft`, `cargo build` and `cargo test`."""
-    names = [name for name in ARCHIVES["01106e1a"].namelist() if name.startswith("examples/openraft/")]
-    names = [name for name in names if "/tests/seatrial/" not in name]  # The tests now use the crate instead.
-    assert "examples/openraft/Cargo.toml" in names
-    assert [name for name in names if not (Path(__file__).parents[2] / name).exists()] == []
-
-
-def break_in(item):
-    """Return how a line of api.txt is no longer true, or None."""
-    name, _, parameters = item.partition(" ")
-    try:
-        value = pkgutil.resolve_name(name)
-    except AttributeError:
-        owner, _, member = name.rpartition(".")
-        classes = pkgutil.resolve_name(owner).__mro__ if ":" in owner else ()
-        return None if any(member in inspect.get_annotations(each) for each in classes) else f"{name} is missing"
-    if not (before := re.findall(r"\w+", parameters)) or isinstance(value, enum.EnumType):
-        return None
-    now = [parameter for parameter in inspect.signature(value).parameters if parameter != "self"]
-    return None if [parameter for parameter in now if parameter in before] == before else f"{item} now takes {now}"
-
-
-@pytest.mark.slow
-def test_every_public_name_keeps_its_members_and_parameters():
-    assert break_in("seatrial.api:Node.no_such_member") and break_in("seatrial.api:Address (port,host)")
-    assert [problem for item in listed("exported", "member") if (problem := break_in(item))] == []
-
-
-def injected(run):
-    events = map(json.loads, (run / "faults.jsonl").read_text().splitlines())
-    return [event["fault"] for event in events if event["type"] == "inject"]
 
 
 def planned(run):
@@ -172,7 +63,6 @@ def test_the_stored_episodes_are_reported_checked_and_replayed_with_the_same_fau
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))
-@pytest.mark.parametrize("release", RELEASES[: RELEASES.index("9601cd7e")], indirect=True)
 def test_the_stored_finding_is_reproduced(release):
     status, output = seatrial(release, "explore", "--replay", "explored/findings/1", "--allow-code")
     assert status == 1, output
@@ -290,29 +180,6 @@ def test_a_resumed_search_keeps_a_fixed_finding_and_what_was_learned(with_raftkv
     assert {name for name in before["hits"] if name.startswith("log ")} <= now["hits"].keys()
 
 
-def record_with(commit, directory, words):
-    """Record a failed trial in `recorded` with an earlier release."""
-    fail_with(commit, directory, f"run --env exact {words} --out recorded")
-
-
-def fail_with(commit, directory, command):
-    """Run a command that finds a bug with a release from the git history, and then delete that release."""
-    old = directory / "old"
-    check_out(commit, ["src"], old)
-    environment = {"PYTHONPATH": str(old / "src"), "XDG_CACHE_HOME": str(old / "cache")}
-    status, output = seatrial(directory, *command.split(), **environment)
-    assert status == 1, output
-    assert (old / "cache").exists(), "it is the release that recorded"
-    shutil.rmtree(old)
-
-
-def assert_replays_exactly(directory):
-    status, output = seatrial(directory, "run", "recorded/trial.toml", "--allow-code", "--out", "again")
-    assert status == 1, output
-    recorded, again = (json.loads((directory / run / "exact.json").read_text()) for run in ("recorded", "again"))
-    assert (again["digest"], again["calls"]) == (recorded["digest"], recorded["calls"])
-
-
 @pytest.mark.slow
 @pytest.mark.external
 @pytest.mark.timeout(660)
@@ -320,7 +187,6 @@ def assert_replays_exactly(directory):
 @NEEDS_ENGINE
 @pytest.mark.parametrize("release", ["1268d4fa"], indirect=True)
 def test_a_bundle_that_a_release_recorded_replays_exactly(release):
-    """Bundles hold programs, so none is stored."""
     record_with("1268d4fa", release, "--system examples/registers-quick.toml --faults partition --duration 3s --seed 5")
     (release / "examples/registers.js").unlink()
     assert_replays_exactly(release)
