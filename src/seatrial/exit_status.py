@@ -9,6 +9,7 @@ Invariant: this module imports only what `seatrial serve` needs at startup.
 from __future__ import annotations
 
 import contextlib
+import errno
 import io
 import os
 import re
@@ -136,6 +137,8 @@ def explain(error: BaseException) -> str:
     """Describe an error: an OS error by its file name, and an internal error by its traceback."""
     if isinstance(error, OSError) and error.filename is not None and error.strerror:
         return f"{error.filename}: {error.strerror}"
+    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):  # A write does not name its file.
+        return os.strerror(error.errno)
     import traceback
 
     # The error also comes first, because a summary shows only the beginning of a reason.

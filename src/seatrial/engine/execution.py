@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import select
 import subprocess
@@ -15,6 +16,7 @@ from seatrial.engine.build import built
 from seatrial.engine.coverage import Block, Coverage
 from seatrial.engine.departures import Departures
 from seatrial.engine.loops import Loop
+from seatrial.engine.output import OutputFile, kept_position
 from seatrial.engine.stacks import Stack
 from seatrial.lifetimes.processes import open_pidfd
 
@@ -187,6 +189,7 @@ class Execution:
         stream_changes: The positions in the output at which stderr takes over from stdout, or stdout from stderr.
         waiting: The system call of each thread at a deadlock or at `until_ns`.
         read_only: The layers that could not be mounted, each with the reason.
+        omits_output: Whether the output was so long that only its start and its end were kept.
         denied: The error and the path of each file operation that only the sandbox's mounts may have prevented.
     """
 
@@ -225,6 +228,7 @@ class Execution:
     waiting: dict[int, str] = field(default_factory=dict)
     read_only: dict[str, str] = field(default_factory=dict)
     denied: list[tuple[int, str]] = field(default_factory=list)
+    omits_output: bool = False
 
 
 def execute(
@@ -255,19 +259,21 @@ def execute_until(
         tempfile.TemporaryFile("a+b") as errors,
     ):
         process = start_engine(command, settings, engine, report=report, output=output, errors=errors)
+        streams = OutputFile(output), OutputFile(errors)
         try:
-            has_ended = _await_exit(process, must_stop)
+            has_ended = _await_exit(process, must_stop, streams)
         finally:
             stop_engine(process)
         execution = read_report(process, report, errors)
         if not has_ended and execution.ending == "failed":  # It was too early for the engine to handle the signal.
             execution = Execution(ending="interrupted")
-        output.seek(0)
-        errors.seek(0)
-        return execution, output.read(), errors.read()
+        omitted = streams[0].omitted_bytes
+        execution.stream_changes = [kept_position(position, omitted) for position in execution.stream_changes]
+        execution.omits_output = any(stream.omitted_bytes for stream in streams)
+        return execution, streams[0].read(), streams[1].read()
 
 
-def _await_exit(process: subprocess.Popen[bytes], must_stop: Callable[[], bool]) -> bool:
+def _await_exit(process: subprocess.Popen[bytes], must_stop: Callable[[], bool], streams: Sequence[OutputFile]) -> bool:
     """Return whether the process has exited. `Popen.wait` with a timeout would notice that late."""
     descriptor = open_pidfd(process.pid)
     try:
@@ -276,6 +282,8 @@ def _await_exit(process: subprocess.Popen[bytes], must_stop: Callable[[], bool])
         while not must_stop():
             if poller.poll(POLL_MS):
                 return True
+            for stream in streams:
+                stream.free_middle()
         return False
     finally:
         os.close(descriptor)
@@ -309,7 +317,20 @@ def read_report(process: subprocess.Popen[bytes], report: IO[bytes], errors: IO[
         printed = errors.read().decode(errors="replace").strip()[:4000]
         execution.ending = "failed"
         execution.failure = f"the engine ended with status {process.returncode}: {printed or 'no message'}"
+    if not os.fstatvfs(report.fileno()).f_bavail and _is_full(report):  # The report or the output may be cut.
+        execution.ending = "failed"
+        execution.failure = f"{tempfile.gettempdir()}: {os.strerror(errno.ENOSPC)}; free some, or set TMPDIR"
     return execution
+
+
+def _is_full(file: IO[bytes]) -> bool:
+    """Return whether the file cannot grow. Root may use reserved blocks, and some file systems count none."""
+    try:
+        os.pwrite(file.fileno(), bytes(1 << 16), os.fstat(file.fileno()).st_size)
+        os.pwrite(file.fileno(), b"\0", os.fstat(file.fileno()).st_size)  # The first write may be partial.
+    except OSError as error:
+        return error.errno == errno.ENOSPC
+    return False
 
 
 def stop_engine(process: subprocess.Popen[bytes]) -> None:

@@ -86,10 +86,19 @@ class Stored:
     bundle: Bundle
 
     @classmethod
-    def create(cls, directory: Path, command: Command, schedule: Schedule, also: Schedule | None = None) -> JustStored:
+    def create(
+        cls,
+        directory: Path,
+        command: Command,
+        schedule: Schedule,
+        also: Schedule | None = None,
+        *,
+        with_environment: bool = True,
+    ) -> JustStored:
         """Run the command once more, and store that run in a directory. Raises CannotRunHere, OSError or ValueError.
 
         The bundle gets the files of the schedule `also` too. A failure may come before a test has opened all of its.
+        Unless `with_environment`, the caller writes the private file later.
         """
         program = command.program()
         if failure := cannot_start(command, program):
@@ -123,12 +132,13 @@ class Stored:
             held=[held.process for held in outcome.execution.held],
             spin_places=list(outcome.spin_places) or msgspec.UNSET,
         )
-        _write_privately(directory / ENVIRONMENT, json.dumps(command.environment))
+        if with_environment:
+            write_privately(directory / ENVIRONMENT, json.dumps(command.environment))
         # Unlike msgspec, json allows arguments that are not UTF-8.
         (directory / RECORD).write_text(json.dumps(msgspec.to_builtins(record), indent=1) + "\n")
         stored = cls.open(directory)
         trust.mark_as_own(stored.bundle, stored.record)
-        return JustStored(stored.record, stored.command, stored.bundle, outcome)
+        return JustStored(stored.record, command, stored.bundle, outcome)
 
     @staticmethod
     def is_at(directory: Path) -> bool:
@@ -261,7 +271,7 @@ def _run_with_paths(command: Command, schedule: Schedule, program: str) -> tuple
         return settings, run_with(command, schedule, replace(settings, omits_paths=False))
 
 
-def _write_privately(path: Path, text: str) -> None:
+def write_privately(path: Path, text: str) -> None:
     path.unlink(missing_ok=True)
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as file:  # noqa: PTH123
         file.write(text)
