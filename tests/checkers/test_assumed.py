@@ -4,11 +4,11 @@ from dataclasses import dataclass
 
 import pytest
 
-from seatrial.assumptions import Assumption, Check, Edition, given_by
+from seatrial.assumptions import Assumption, Check, how_to_set
 from seatrial.checkers.base import Anomaly, Evidence, Validity
 from seatrial.checkers.findings import Findings
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.trial.judge.run_record import Observations, RunRecord
+from seatrial.harness.trial.judge.run_record import RunRecord
 from seatrial.history import History
 
 
@@ -29,7 +29,7 @@ class Reports:
 
 def result_of(found, anomalies, **known):
     assumption = Assumption(statement="it has a quorum", otherwise="it may have none", advice="set quorum", **known)
-    checker = Reports(found, Check("service", assumption, anomalies, edition=Edition.BASE))
+    checker = Reports(found, Check("service", assumption, anomalies))
     return judge(RunRecord(Evidence(history=History())), Checks(cluster=[checker]))
 
 
@@ -56,52 +56,11 @@ def test_a_checker_of_the_cluster_needs_an_assumption():
         Checks(cluster=[Reports([], None)])
 
 
-def judged_in(edition, found, anomalies=("outage",), declared=True):
-    assumption = Assumption(statement="it has a quorum", otherwise="it has none", declared=declared)
-    check = Check("service", assumption, anomalies, edition=Edition.V0_7, switch="set quorum = false")
-    record = RunRecord(Evidence(history=History()), observed=Observations(edition=edition))
-    return judge(record, Checks(cluster=[Reports(found, check)]))
-
-
-@pytest.mark.parametrize("declared", [True, False])
-@pytest.mark.parametrize("is_named", [True, False])
-def test_a_named_system_gets_no_advice_on_its_description(is_named, declared):
-    assumption = Assumption(statement="a quorum", otherwise="it has none", advice="set quorum", declared=declared)
-    check = Check("service", assumption, edition=Edition.BASE, switch="set quorum = false")
-    record = RunRecord(Evidence(history=History()), observed=Observations(is_named=is_named))
-    result = judge(record, Checks(cluster=[Reports(["outage"], check)]))
-    (text,) = [*(one.message for one in result.problems.values()), *(one.text for one in result.not_tested)]
-    assert ("set quorum" in text) is not is_named
-
-
-@pytest.mark.parametrize("anomalies", [(), ("outage",)])
-def test_a_check_of_a_later_edition_only_warns_and_names_the_line(anomalies):
-    result = judged_in(Edition.BASE, ["outage", "outage"], anomalies)
-    assert (result.validity, result.problems) == (Validity.VALID, {})
-    (warning,) = result.warnings
-    assert warning.message.startswith('saw outage; to fail on this, add edition = "0.9" to')
-
-
-def test_a_warning_hides_no_other_anomaly():
-    result = judged_in(Edition.BASE, ["outage", "lost-write"])
-    assert [problem.message for problem in result.problems.values()] == ["saw lost-write"]
-
-
-def test_under_its_edition_a_finding_names_the_key_that_disables_the_check():
-    result = judged_in(Edition.V0_7, ["outage", "lost-write"])
-    messages = {problem.message for problem in result.problems.values()}
-    assert messages == {"saw outage (if this is intended, set quorum = false)", "saw lost-write"}
-    assert not result.warnings
-
-
-@pytest.mark.parametrize("edition", Edition)
-def test_a_disabled_check_neither_fails_nor_warns(edition):
-    result = judged_in(edition, ["outage"], declared=False)
-    assert (result.validity, result.warnings) == (Validity.VALID, [])
-
-
-def test_a_check_needs_an_edition_and_a_new_one_needs_a_switch():
-    with pytest.raises(TypeError, match="edition"):
-        Check("service", given_by("it serves"))
-    with pytest.raises(TypeError, match="must name the key"):
-        Check("service", given_by("it serves"), edition=Edition.V0_7)
+def test_a_finding_names_the_key_that_disables_its_check():
+    assumption = Assumption(statement="it has a quorum", otherwise="it has none", declared=True)
+    check = Check("service", assumption, ["outage"], switch=how_to_set("quorum", "[2, 3]"))
+    result = judge(RunRecord(Evidence(history=History())), Checks(cluster=[Reports(["outage", "lost-write"], check)]))
+    assert {problem.message for problem in result.problems.values()} == {
+        "saw outage (if this is intended, set quorum = [2, 3], or pass --option 'quorum=[2, 3]')",
+        "saw lost-write",
+    }

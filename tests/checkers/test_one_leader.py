@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.assumed import check_if_assumed
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.raft_invariants import RaftInvariants
@@ -18,7 +17,7 @@ def leading(node, term, begin, *applied, **fields):
 
 def check(statuses, ops=(), **declared):
     evidence = Evidence(history=History(ops), statuses=sorted(statuses, key=lambda one: one.time_ns))
-    return check_if_assumed(RaftInvariants(atomic=False, **declared), evidence, Edition.BASE).verdict
+    return check_if_assumed(RaftInvariants(atomic=False, **declared), evidence).verdict
 
 
 EARLIER = leading(3, 1, 0, 1, 2, 2)

@@ -117,8 +117,7 @@ def test_a_warning_alone_gives_no_place(log):
 
 def test_a_last_line_that_reports_a_failure_is_preferred_to_a_logged_error():
     logged, last = "08:17:07 [ERROR] net: lost a peer\n", "08:17:07 failed to join the cluster\n"
-    former = {"former_signature": identity_of_crash(crash_after(logged))}
-    assert identity_of_crash(crash_after(logged + last)) == identity_of_crash(crash_after(last)) | former
+    assert identity_of_crash(crash_after(logged + last)) == identity_of_crash(crash_after(last))
     for later in ("08:17:07 closing the files\n", "08:17:07 [INFO] net: failed to reach a peer\n"):
         assert identity_of_crash(crash_after(logged + later)) == identity_of_crash(crash_after(logged))
 

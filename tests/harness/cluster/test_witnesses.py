@@ -12,7 +12,6 @@ from seatrial.checkers.base import Evidence
 from seatrial.checkers.catch_up import CatchUp
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_calls import statuses_of
-from seatrial.harness.cluster.driver_edition import is_witness
 from seatrial.harness.cluster.status import agreed_leader, disagreement
 from seatrial.harness.drivers.toml_schema import StatusQuery
 from seatrial.harness.drivers.toml_status import StatusReader
@@ -58,16 +57,3 @@ def test_only_the_answer_of_a_witness_may_lack_the_index():
     assert reader.statuses('{"leader": 1}', 3, {"1": 1}) == [Status(leader=1)]
     with pytest.raises(NoAnswer, match="applied"):
         reader.statuses('{"leader": 1}', 2, {"1": 1})
-
-
-def test_a_driver_without_the_edition_may_use_the_name_itself():
-    class Older(Driver):
-        witnesses = (3,)
-
-        def start(self, node):
-            return ["server", *self.witnesses]
-
-    class Newer(Older):
-        edition = "0.7"
-
-    assert [is_witness(kind(), 3) for kind in (Older, Newer)] == [False, True]

@@ -37,7 +37,7 @@ describe = { path = "/lists/describe/{key}" }
 
 def write_shared_log(file, bug, *, has_lists=False):
     text = SHARED_LOG.format(python=sys.executable, store=HERE / "shared_log.py", bug=bug)
-    file.write_text(f'edition = "0.7"{text}{LISTS}' if has_lists else text)
+    file.write_text(text + LISTS if has_lists else text)
 
 
 class Fault(NamedTuple):

@@ -7,6 +7,7 @@ import pytest
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.linear.checker import Linearizability
+from seatrial.checkers.stops import unspecified
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.stack_traces import CrashSite
@@ -61,7 +62,7 @@ def test_the_conditions_have_a_verdict_if_they_are_claimed_or_not_met():
     assert "assumptions" not in judged(SOUND)
     assert judged(SOUND, claims=Claims())["assumptions"] is Validity.VALID
     assert judged(SOUND, claims=Claims(kinds={"kill": ""}))["assumptions"] is Validity.UNKNOWN
-    assert judged(SOUND, unfinished=["cut short"])["assumptions"] is Validity.UNKNOWN
+    assert judged(SOUND, stops=unspecified(["cut short"]))["assumptions"] is Validity.UNKNOWN
     claimed = RunRecord(SOUND, observed=Observations(claims=Claims()))
     assert [verdict.checker for verdict in judge(claimed, Checks()).verdicts] == ["assumptions"]
 
@@ -107,8 +108,8 @@ def test_an_exit_is_a_violation_unless_its_cause_lies_outside(status, log, cause
 
 def test_a_warning_about_the_host_is_added_only_to_an_unknown_result():
     assert "host" not in judged(SOUND, host_warning="nearly full")
-    assert judged(SOUND, host_warning="nearly full", unfinished=["cut short"])["host"] is Validity.UNKNOWN
-    assert "host" not in judged(SOUND, unfinished=["cut short"])
+    assert judged(SOUND, host_warning="nearly full", stops=unspecified(["cut short"]))["host"] is Validity.UNKNOWN
+    assert "host" not in judged(SOUND, stops=unspecified(["cut short"]))
 
 
 def test_everything_that_was_observed_has_a_verdict():

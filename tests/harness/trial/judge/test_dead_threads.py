@@ -7,10 +7,9 @@ import sys
 
 import pytest
 
-from seatrial.assumptions import Edition
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.dead_threads import dead_threads, under_edition
+from seatrial.harness.trial.judge.dead_threads import dead_threads, reportable_deaths
 from seatrial.history import FaultEvent
 
 PYTHON = """
@@ -136,8 +135,8 @@ def test_the_main_thread_of_java_counts_if_its_process_lives_on(tmp_path):
     assert dead_threads(run, [1], [stop]) == []
 
 
-def test_short_input_needs_the_edition_if_each_time_a_peer_was_killed(tmp_path):
-    def counts(error="not enough values to unpack", *, seconds=(5,), killed=2, edition=Edition.BASE, may_die=False):
+def test_short_input_may_be_excused_if_each_time_a_peer_was_killed(tmp_path):
+    def count(error="not enough values to unpack", *, seconds=(5,), killed=2, may_die=True):
         log = f"thread 'peer' panicked at '{error}', src/peer.rs:7:9\n"
         run = RunDirectory(tmp_path)
         sizes = [{"time_ns": s * 10**9, "size": n * len(log)} for n, s in enumerate(seconds, 1)]
@@ -145,11 +144,10 @@ def test_short_input_needs_the_edition_if_each_time_a_peer_was_killed(tmp_path):
         kill = {"id": 0, "fault": "kill", "description": "", "targets": (killed,)}
         faults = [FaultEvent(time_ns=0, type="inject", **kill), FaultEvent(time_ns=6 * 10**9, type="heal", **kill)]
         assert len(found_in(log * len(seconds), tmp_path, faults)) == 1
-        return tuple(map(len, under_edition(dead_threads(run, [1], faults), faults, edition, may_die_at_eof=may_die)))
+        return len(reportable_deaths(dead_threads(run, [1], faults), faults, may_die_at_eof=may_die))
 
-    assert counts() == (0, 1)
-    assert counts(edition=Edition.V0_7, may_die=True) == (0, 0)
-    assert counts(edition=Edition.V0_7) == counts(seconds=(5, 9)) == counts(killed=1) == counts("a gap") == (1, 0)
+    assert count() == 0
+    assert count(may_die=False) == count(seconds=(5, 9)) == count(killed=1) == count("a gap") == 1
 
 
 @pytest.mark.slow

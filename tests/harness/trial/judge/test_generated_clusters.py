@@ -8,10 +8,8 @@ import random
 import zlib
 
 import pytest
-from tests.harness.search.made_up import searched
 from tests.harness.trial.judge.test_participation import run_with
 
-from seatrial.assumptions import Edition
 from seatrial.harness.trial.judge.participation import Attendance, Participation, Signs
 from seatrial.harness.trial.judge.stored_writes import storage_in
 from seatrial.harness.trial.live.participation import Stances
@@ -93,25 +91,11 @@ def clusters(tmp_path_factory):
     return [(cluster, cluster.observe(storages)) for cluster in map(Cluster, range(200))]
 
 
-def test_under_the_edition_every_stranger_is_missed_and_no_visible_replica_is(clusters):
+def test_every_stranger_is_missed_and_no_visible_replica_is(clusters):
     for cluster, seen in clusters:
-        summary, attendance = run_with(seen, Edition.V0_7).summary, Attendance()
+        summary, attendance = run_with(seen).summary, Attendance()
         attendance.add(summary.not_tested, summary.established)
         are_copies_visible = cluster.format in ("plain", "base64") or "last_applied" in cluster.fields
         visible = cluster.having(*COPYING) if are_copies_visible else cluster.having("server")
         excused = cluster.declared | cluster.having("other shard")
         assert attendance.missing() == cluster.habits.keys() - visible - excused, vars(cluster)
-
-
-def test_without_the_edition_a_lone_server_is_unknown_and_every_stranger_is_listed(clusters):
-    for cluster, seen in clusters:
-        result = searched(run_with(seen, Edition.BASE)).result()
-        silent = cluster.having(*SILENT) - cluster.declared
-        followers = cluster.having(*COPYING) - {1}
-        followers_name_leader = followers and "leader" in cluster.fields
-        if silent and (followers_name_leader or not cluster.links):
-            assert result.validity == "UNKNOWN", vars(cluster)
-        elif not cluster.having(*STRANGERS) and (followers or not silent):
-            assert result.validity == "VALID", vars(cluster)
-        for node in cluster.having(*STRANGERS):
-            assert f"node {node}" in str(result.not_tested), vars(cluster)

@@ -10,7 +10,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.harness.trial.judge.records import BOTH, SECOND, TRIAL, fault, history, load
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers.log import Repetition
 from seatrial.checkers.base import Anomaly, Evidence, Validity
 from seatrial.checkers.operations import OperationsRecord
@@ -38,9 +37,7 @@ class Run:
         evidence = Evidence(history=history(*self.operations), faults=self.faults, duration_ns=20 * SECOND)
         declared = OperationsRecord(anomalies=self.answers, repetitions=self.repetitions, compared=1)
         claims = claims_of(TRIAL, observed=Claims(outage=self.outage, operations=declared))
-        observed = Observations(
-            edition=Edition.V0_7, claims=claims, stops=self.stops, rounds=self.rounds, dead_threads=self.deaths
-        )
+        observed = Observations(claims=claims, stops=self.stops, rounds=self.rounds, dead_threads=self.deaths)
         return judge(RunRecord(evidence, self.exits, observed), Checks.of(None, (), checkers_of("kv")))
 
     def stale_read(self):

@@ -8,10 +8,8 @@ from tests.harness.trial.live.in_memory import Bench, in_virtual_time
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.problems import Signature
 from seatrial.checkers.stops import StopKind
-from seatrial.harness.search.findings.identity import Cause, Fit, explains
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord
-from seatrial.history import History
 
 
 async def result_without_node_3(answers=lambda node, key: True, empty_nodes=()):
@@ -44,11 +42,6 @@ async def test_its_wrong_data_is_a_failed_addition_which_an_entry_of_release_0_9
     assert problem.message.startswith("add_member failed;")
     assert result.verdicts[0].stats["anomalies"] == {"add-member-failed": 1}
     assert {doubt.caused_by for doubt in result.doubts} == {problem.signature}
-    seen = Cause(signature=problem.signature, former=problem.former, faults=("replace-node",))
-    entries = [Cause(signature=Signature("diverged"), faults=(kind,)) for kind in ("replace-node", "partition")]
-    assert [explains(entry, seen) for entry in entries] == [Fit.YES, Fit.NO]
-    permitted = result.with_documented(lambda anomaly: f"{anomaly.name} is normal", Evidence(history=History()))
-    assert permitted.problems[problem.signature].documented == "diverged is normal"
 
 
 @in_virtual_time

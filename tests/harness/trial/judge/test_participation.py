@@ -6,7 +6,6 @@ import pytest
 from msgspec import structs
 from tests.harness.search.made_up import finished, searched
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.counts import Count
 from seatrial.checkers.problems import Omission
 from seatrial.harness.trial.judge.participation import (
@@ -40,12 +39,12 @@ CLUSTERS = {  # the nodes, and the outsiders among them
 }
 
 
-def run(*nodes, edition=Edition.BASE, **facts):
-    return run_with(Participation(nodes=dict(enumerate(nodes, 1)), **facts), edition)
+def run(*nodes, **facts):
+    return run_with(Participation(nodes=dict(enumerate(nodes, 1)), **facts))
 
 
-def run_with(seen, edition):
-    accounts = list(account_of_nodes(seen, edition))
+def run_with(seen):
+    accounts = list(account_of_nodes(seen))
     made = finished(counts=[one for one in accounts if isinstance(one, Count)])
     omissions = tuple(one for one in accounts if isinstance(one, Omission))
     return replace(made, summary=structs.replace(made.summary, not_tested=omissions))
@@ -57,32 +56,20 @@ def test_only_the_nodes_that_never_joined_are_outsiders(nodes, outsiders):
 
 
 @pytest.mark.parametrize("others", [(SERVER, REPLICA), (VOLATILE, VOLATILE)])
-def test_under_the_edition_a_node_that_only_talks_must_be_a_declared_witness(others):
-    refused = run(*others, TALKER, edition=Edition.V0_7)
+def test_a_node_that_only_talks_must_be_a_declared_witness(others):
+    refused = run(*others, TALKER)
     result = searched(refused).result()
     assert result.validity == "UNKNOWN" and "witnesses = [3]" in result.reason
-    assert searched(refused, run(*others, REPLICA, edition=Edition.V0_7)).result().validity == "VALID"
-    declared = run(*others, replace(TALKER, expects_writes=False), edition=Edition.V0_7)
+    assert searched(refused, run(*others, REPLICA)).result().validity == "VALID"
+    declared = run(*others, replace(TALKER, expects_writes=False))
     assert searched(declared).result().validity == "VALID"
 
 
-@pytest.mark.parametrize("second", [REPLICA, TALKER, RESTARTED_TALKER])
-def test_an_idle_spare_is_only_listed_unless_the_edition_or_its_status_speaks_against_it(second):
-    with_spare = run(SERVER, second, Signs())
-    result = searched(with_spare).result()
-    assert result.validity == "VALID" and "unless it is a spare, it has not joined" in str(result.not_tested)
-    assert searched(run(SERVER, second, Signs(), edition=Edition.V0_7)).result().validity == "UNKNOWN"
-    dissenting = run(SERVER, second, Signs(stance=Stance.DISSENTS))
-    assert searched(with_spare, dissenting).result().reason.startswith("node 3 never served")
-
-
-@pytest.mark.parametrize(
-    ("second", "edition", "validity"),
-    [(REPLICA, Edition.BASE, "VALID"), (REPLICA, Edition.V0_7, "UNKNOWN"), (Signs(), Edition.BASE, "UNKNOWN")],
-)
-def test_a_spare_may_name_the_primary_of_a_cluster_without_an_edition(second, edition, validity):
-    result = searched(run(SERVER, second, Signs(stance=Stance.AGREES), edition=edition)).result()
-    assert result.validity == validity and "node 3" in str(result.not_tested)
+@pytest.mark.parametrize("spare", [Signs(), Signs(stance=Stance.AGREES), Signs(stance=Stance.DISSENTS)])
+def test_an_idle_spare_must_be_a_declared_witness(spare):
+    result = searched(run(SERVER, REPLICA, spare)).result()
+    assert result.validity == "UNKNOWN" and result.reason.startswith("node 3 never served")
+    assert searched(run(SERVER, REPLICA, replace(spare, expects_writes=False))).result().validity == "VALID"
 
 
 def test_a_witness_that_forwards_requests_makes_no_cluster_of_one_server():
@@ -94,21 +81,17 @@ def test_nodes_that_talk_only_at_their_start_do_not_excuse_each_other():
     assert searched(*trials).result().reason.startswith("nodes 2 and 3 never served")
 
 
-def test_one_trial_clears_a_node_but_a_possible_witness_is_listed():
+def test_one_trial_clears_a_node():
     trials = [run(SERVER, Signs()), run(SERVER, Signs(), is_traffic_known=False)]
     result = searched(*trials).result()
-    assert result.validity == "VALID" and "whether node 2 has joined" in str(result.not_tested)
-    assert "node 2" not in str(searched(*trials, run(SERVER, REPLICA)).result().not_tested)
+    assert result.validity == "UNKNOWN" and "whether node 2 has joined" in str(result.not_tested)
+    cleared = searched(*trials, run(SERVER, REPLICA)).result()
+    assert cleared.validity == "VALID" and "node 2" not in str(cleared.not_tested)
 
 
-def test_an_unclear_trial_neither_accuses_nor_clears_a_node():
+def test_an_unclear_trial_does_not_clear_a_node():
     restarted = Signs(storage=Storage.OPAQUE, was_restarted=True)
-    unclear = [
-        run(),
-        run(SERVER, restarted),
-        run(SERVER, RESTARTED_TALKER),
-        run(SERVER, Signs(), is_cut_short=True),
-    ]
+    unclear = [run(), run(SERVER, Signs(), is_cut_short=True)]
     assert searched(*unclear).result().validity == "VALID"
-    result = searched(*unclear, run(SERVER, Signs())).result()
-    assert result.validity == "UNKNOWN" and result.reason.startswith("node 2 never served")
+    result = searched(*unclear, run(SERVER, restarted), run(SERVER, RESTARTED_TALKER), run(SERVER, Signs())).result()
+    assert result.validity == "UNKNOWN" and result.reason.startswith("node 2 never served a request, and did not")

@@ -6,6 +6,7 @@ import pytest
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.problems import DoubtKind, Problem, Signature
+from seatrial.checkers.stops import unspecified
 from seatrial.engine.departures import Departures
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.drivers.registry import by_name
@@ -100,7 +101,7 @@ def test_a_run_names_a_dead_thread_and_keeps_its_validity():
 
 def test_each_doubt_has_its_kind_and_an_omission_survives_them():
     observed = Observations(
-        claims=Claims(kinds={"kill": ""}, omitted=["a pause"]), unfinished=["a node; did not start"]
+        claims=Claims(kinds={"kill": ""}, omitted=["a pause"]), stops=unspecified(["a node; did not start"])
     )
     result = judge(RunRecord(EVIDENCE, [], observed), Checks())
     assert [doubt.kind for doubt in result.doubts] == [DoubtKind.INCOMPLETE, DoubtKind.FAULT_WITHOUT_EFFECT]

@@ -1,10 +1,13 @@
 """observations.json holds what only the live cluster could show, so that `check` reaches the run's verdict."""
 
+import json
+
 import pytest
 from tests.harness.trial.judge.records import BOTH, history, load
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.recovery_audit import AuditRecord, StaleRead
+from seatrial.checkers.stops import Stop, StopKind, unspecified
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.conditions import Claims
@@ -20,7 +23,7 @@ LOST = Verdict(checker="audit", validity=Validity.INVALID, anomalies=(Anomaly(na
     [
         (Observations(claims=Claims(kinds={"kill": ""}, recovery=True)), Validity.VALID),
         (Observations(claims=Claims(kinds={"cut": ""}, unserved="kv", bypasses=["direct"])), Validity.UNKNOWN),
-        (Observations(unfinished=["cut short"], host_warning="nearly full"), Validity.UNKNOWN),
+        (Observations(stops=unspecified(["cut short"]), host_warning="nearly full"), Validity.UNKNOWN),
         (Observations(claims=Claims(audit_record=AuditRecord(stale_reads=[STALE]))), Validity.INVALID),
         (Observations(claims=Claims(audit=LOST, outage="no write")), Validity.INVALID),
         (Observations(environment=EnvironmentRecord(verdicts=[LOST])), Validity.INVALID),
@@ -47,6 +50,29 @@ def test_a_detail_that_is_not_json_does_not_lose_the_record(tmp_path):
     Observations(claims=Claims(audit=audit)).store(RunDirectory(tmp_path))
     (stored,) = Observations.load(RunDirectory(tmp_path)).claims.audit.anomalies
     assert stored.detail == {"value": "range(0, 3)"}
+
+
+def test_a_stop_keeps_its_kind_and_one_that_was_stored_as_text_has_none(tmp_path):
+    run, stop = RunDirectory(tmp_path), Stop(StopKind.NODE_LOST, "cut short", (2,))
+    Observations(stops=[stop]).store(run)
+    assert Observations.load(run).stops == [stop]
+    run.observations.write_text('{"format": 1, "unfinished": ["cut short"]}')
+    assert Observations.load(run).stops == [Stop(StopKind.UNSPECIFIED, "cut short")]
+
+
+def test_the_stored_threads_of_a_hang_are_read_without_their_earlier_blame(tmp_path):
+    run, waiters = RunDirectory(tmp_path), [[2, [], "a lock", 3, True, True, False]]
+    run.observations.write_text(json.dumps({"format": 1, "edition": "0.9", "environment": {"waiters": waiters}}))
+    (group,) = Observations.load(run).environment.waiters
+    assert (group.node, group.count_of_threads, group.is_blamed) == (2, 3, True)
+
+
+@pytest.mark.parametrize(("key", "declared"), [("problems", True), ("edition_warnings", True), ("other", None)])
+def test_an_undeclared_majority_is_assumed_only_if_the_stored_verdict_assumed_it(key, declared, tmp_path):
+    run = RunDirectory(tmp_path)
+    run.observations.write_text('{"format": 1, "claims": {"majority": {"limit_s": 30, "declared": null}}}')
+    run.verdict.write_text(json.dumps({key: [{"signature": {"anomaly": "majority-stalls"}, "message": ""}]}))
+    assert Observations.load(run).claims.majority.declared is declared
 
 
 def test_a_run_that_was_cut_short_has_no_observations(tmp_path):

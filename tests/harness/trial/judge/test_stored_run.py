@@ -7,8 +7,11 @@ from pathlib import Path
 import pytest
 
 from seatrial.cli.parser import run_arguments
+from seatrial.engine.loops import Loop
 from seatrial.env import RealClock
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.loops import verdict_of_loops
+from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations
 from seatrial.harness.trial.judge.stored_run import check_run
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.base import Completion, Request
@@ -206,3 +209,20 @@ def test_a_stored_history_with_a_gap_is_judged_up_to_there(tmp_path, missing, va
         recorder.complete(0, Completion(type=OpType.OK, value=value))
     run.history.write_text("".join(f"{to_json(op)}\n" for op in recorder.history if op.index != missing))
     assert check_run(run)["validity"] == validity
+
+
+@pytest.mark.parametrize(("stored_format", "busy_polling"), [(1, False), (1, True), (2, False)])
+def test_a_former_warning_becomes_invalid_only_beside_the_stored_verdict(stored_format, busy_polling, tmp_path):
+    run = stored(tmp_path)
+    loops = verdict_of_loops([Loop(1, 0, 20 * 10**9, "", None)], {}, origin_ns=0)
+    environment = EnvironmentRecord(verdicts=[loops], busy_polling=busy_polling)
+    Observations(format=stored_format, nodes=(1,), environment=environment).store(run)
+    warning = {"signature": {"anomaly": "endless-loop"}, "message": "a thread spins"}
+    run.verdict.write_text(json.dumps({"validity": "VALID", "edition_warnings": [warning]}))
+    verdict = check_run(run)
+    assert verdict["validity"] == ("VALID" if busy_polling else "INVALID")
+    if stored_format == 1 and not busy_polling:
+        assert verdict["stored_validity"] == "VALID"
+        assert "VALID, with a warning of endless-loop; by today's rules it is INVALID" in verdict["rules_changed"]
+    else:
+        assert "rules_changed" not in verdict

@@ -2,7 +2,6 @@
 
 import pytest
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.base import Evidence
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord
@@ -36,14 +35,11 @@ def test_a_stuck_stop_is_reported(faults, problems, omissions):
     assert ([signature.anomaly for signature in result.problems], len(result.not_tested)) == (problems, omissions)
 
 
-@pytest.mark.parametrize(
-    ("edition", "stops_promptly", "counts"),
-    [(Edition.BASE, True, (0, 1, 0)), (Edition.V0_7, True, (1, 0, 0)), (Edition.V0_7, False, (0, 0, 1))],
-)
-def test_a_stop_that_may_only_be_slow_needs_the_edition(edition, stops_promptly, counts):
-    observed = Observations(edition=edition, stops_promptly=stops_promptly)
+@pytest.mark.parametrize(("stops_promptly", "counts"), [(True, (1, 0)), (False, (0, 1))])
+def test_a_slow_stop_must_be_declared(stops_promptly, counts):
+    observed = Observations(stops_promptly=stops_promptly)
     result = judge(RunRecord(Evidence(history=History(), faults=COMPLETED + SLOW), observed=observed), Checks())
-    assert (len(result.problems), len(result.warnings), len(result.not_tested)) == counts
+    assert (len(result.problems), len(result.not_tested)) == counts
     assert all("stops_promptly = false" in problem.message for problem in result.problems.values())
 
 
@@ -69,6 +65,6 @@ def compaction(begin_s=5, end_s=7, node=2, outcome=OpType.INFO):
 )
 def test_a_slow_stop_may_await_a_request_that_its_client_has_given_up(faults, requests, is_excused):
     evidence = Evidence(history=History(requests), faults=COMPLETED + faults)
-    result = judge(RunRecord(evidence, observed=Observations(edition=Edition.V0_7)), Checks())
+    result = judge(RunRecord(evidence), Checks())
     assert bool(result.problems) != is_excused
     assert ("a slow compact" in str(result.not_tested)) == is_excused

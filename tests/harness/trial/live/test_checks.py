@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from tests.harness.trial.live.in_memory import KILL, NODES, Bench, in_virtual_time, seconds_of
 
-from seatrial.assumptions import Check, Edition, given_by
+from seatrial.assumptions import Assumption, Check, given_by
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
@@ -107,7 +107,7 @@ async def test_a_sound_run_makes_every_check_that_it_plans(script):
 @in_virtual_time
 async def test_checks_that_are_cut_short_at_any_row_are_repeated_with_the_same_keys(position):
     async with Bench() as bench:
-        slow = Row(Check("slow", given_by(""), edition=Edition.BASE), When.EPISODE, lambda: asyncio.sleep(5))
+        slow = Row(Check("slow", given_by("")), When.EPISODE, lambda: asyncio.sleep(5))
         bench.checks.table.insert(position, slow)
         bench.write("kv.x", OpType.INFO, is_interrupted=True)
         await run_episode(bench)
@@ -121,15 +121,16 @@ async def test_checks_that_are_cut_short_at_any_row_are_repeated_with_the_same_k
 
 
 @pytest.mark.parametrize("script", [When.TRIAL, When.TEST])
-@pytest.mark.parametrize(("edition", "reason"), [(Edition.BASE, "the client failed"), (Edition.V0_7, "lacks the line")])
+@pytest.mark.parametrize(("holds", "reason"), [(True, "the client failed"), (False, "it is denied")])
 @in_virtual_time
-async def test_a_new_row_that_is_not_made_is_named(script, edition, reason):
+async def test_a_new_row_that_is_not_made_is_named(script, holds, reason):
     async def fail():
         raise BadExtension("a mistake")
 
     async with Bench(script=script) as bench:
-        bench.checks.table.append(Row(Check("new", given_by(""), edition=edition, switch="off"), When.END, fail))
+        assumption = Assumption(statement="", otherwise="it is denied", declared=holds)
+        bench.checks.table.append(Row(Check("new", assumption), When.END, fail))
     await bench.live.finish()
     (omission,) = omitted(bench)
     assert omission.startswith("not tested at the end: new, because") and reason in omission
-    assert bench.reasons() == ["a mistake"] * (edition is Edition.BASE)
+    assert bench.reasons() == ["a mistake"] * holds

@@ -4,6 +4,7 @@ import pytest
 from tests.harness.trial.judge.records import history, load
 
 from seatrial.checkers.base import Evidence, Validity
+from seatrial.checkers.stops import unspecified
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
@@ -53,7 +54,7 @@ def test_the_record_is_stored_before_a_checker_can_be_interrupted(run):
         def check(self, evidence):
             raise KeyboardInterrupt
 
-    record = RunRecord(EVIDENCE, [], Observations(nodes=(1,), unfinished=["cut short"]))
+    record = RunRecord(EVIDENCE, [], Observations(nodes=(1,), stops=unspecified(["cut short"])))
     with pytest.raises(KeyboardInterrupt):
         judge_live(record, Checks([Interrupted()]), run, store=True)
-    assert list(Observations.load(run).unfinished) == ["cut short"]
+    assert [stop.text for stop in Observations.load(run).stops] == ["cut short"]

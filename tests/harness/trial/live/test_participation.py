@@ -67,7 +67,6 @@ def test_a_second_group_is_outside_and_only_a_declared_witness_needs_no_writes(e
     (system := tmp_path / "store.toml").write_text(f"""
         name = "store"
         command = {json.dumps(command)}
-        edition = "0.7"
         witnesses = [3]
         serves = "leader"
         ports.peer = 7000

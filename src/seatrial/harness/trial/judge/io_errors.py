@@ -15,9 +15,7 @@ from seatrial.history import FaultEvent
 
 STALLS: Final = (NO_RECOVERY, "replica-stuck")
 SWITCH: Final = how_to_set("restart_after_disk_errors", "true")
-ADVICE: Final = "if a node is meant to stop working after an I/O error, " + how_to_set(
-    "restart_after_disk_errors", "true"
-)
+ADVICE: Final = f"if a node is meant to stop working after an I/O error, {SWITCH}"
 
 
 def with_advice_on_io_errors(verdicts: Sequence[Verdict], faults: Sequence[FaultEvent]) -> list[Verdict]:
