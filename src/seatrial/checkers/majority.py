@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from seatrial.assumptions import Assumption, Check, given_by, how_to_set
+from seatrial.assumptions import Assumption, Check, how_to_set
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
@@ -22,12 +22,6 @@ WRITES_MIN: Final = 5  # Fewer attempts may all have gone to the node that is do
 FAILOVERS: Final = 6
 ATTEMPTED_SHARE: Final = 0.75  # of the limit, for which clients must have kept trying
 SWITCH: Final = how_to_set("majority_serves", "false")
-# A long silence can make a sound node give up, so these outages are themselves new requests to a system.
-ANY_MINORITY: Final = Check(
-    "that a majority keeps serving while any minority is stopped, paused or isolated",
-    given_by("a node may be away for longer than the convergence timeout"),
-    switch=SWITCH,
-)
 
 
 def limit_of(timeout: float, failover_s: float | None) -> float:

@@ -506,10 +506,6 @@ def operations_lack(driver: Driver, need: str) -> str | None:
     return f"the driver of {shown_name(driver.name)} does not implement {missing}" if missing else None
 
 
-def options_needed(driver: Driver) -> dict[str, Mapping[str, str]]:
-    return dict(driver.options_for)
-
-
 def options_lack(driver: Driver, need: str) -> str | None:
     """Return why a system that has been started with its driver's options lacks a capability, or None."""
     for name, value in driver.options_for.get(need, {}).items():

@@ -50,9 +50,6 @@ class NodeGroup(ABC):
     """The lifecycle operations on a cluster's nodes. `unexpected_exits` lists unrequested exits, oldest first."""
 
     nodes: tuple[int, ...]
-    has_stopped_gracefully = False  # whether a node has exited by itself when a fault asked it to
-    has_endless_stop = False
-    is_awaiting_stop = False  # whether a fault is waiting for an exit for which its plan may have no time
     # The further fault targets of a Compose project. They are numbered after `nodes`, and have their own majorities.
     services: tuple[int, ...] = ()
     unexpected_exits: list[NodeExited]

@@ -14,7 +14,7 @@ import msgspec
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.driver import Driver, message_format_of
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.link_filters import ACTIONS, rules_of
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.faults.base import Delay, Effect, Fault
@@ -86,7 +86,7 @@ class Messages(Fault):
         """Return why these settings do not work on a system that supports message filters, or None."""
         try:
             requests = self.requests(driver, seed=0)
-            if declared := message_format_of(driver):
+            if declared := driver.message_format:
                 rules_of(requests, (), members, declared)
         except ValueError as error:
             return f"{self.name}: {error}"

@@ -100,7 +100,6 @@ class Observations:
     """
 
     format: int = FORMAT
-    is_named: bool = False
     stops_promptly: bool = True
     omissions: Sequence[Omission] = ()  # what the settings of the run have ruled out
     nodes: tuple[int, ...] = ()
@@ -109,7 +108,6 @@ class Observations:
     statuses: StatusTraits = field(default_factory=StatusTraits)
     claims: Claims | None = None
     stops: Sequence[Stop] = ()
-    unfinished: Sequence[str] = ()
     rounds: Sequence[Round] = ()
     wait: Wait | None = None
     environment: EnvironmentRecord = field(default_factory=EnvironmentRecord)

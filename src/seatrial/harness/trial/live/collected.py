@@ -135,11 +135,6 @@ class Collected:
         else:
             current.made.append(name)
 
-    def skip_episode_checks(self, reason: str) -> None:
-        """Record that none of the checks after the last episode counts."""
-        current = self.episode_rounds[-1]
-        current.made, current.skipped = [], dict.fromkeys(current.planned, reason)
-
     def _current_round(self, is_final: bool) -> Round:
         current = self.final_round if is_final else self.episode_rounds[-1]
         assert current is not None

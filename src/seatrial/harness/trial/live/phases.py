@@ -360,7 +360,7 @@ async def _until(
             faults,
             stop_faults,
             collected,
-            lambda: operations.is_awaiting_request or live.is_offering_large_value or live.cluster.is_awaiting_stop,
+            lambda: operations.is_awaiting_request or live.is_offering_large_value,
         )
     )
     pending: set[asyncio.Future[Any]] = {faults, calm}

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from seatrial.harness.cluster.cues import CueKind
-from seatrial.harness.cluster.driver import Driver, driver_lacks, message_format_of
+from seatrial.harness.cluster.driver import Driver, driver_lacks
 from seatrial.harness.cluster.link_filters import filters_lack
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.own_server import OwnDriver
@@ -48,7 +48,7 @@ def _obstacles_to_written_plan(prepared: Prepared) -> Iterator[str]:
     """Generated episodes are exempt, because their random rules need not all fire. So is the replay of a recording."""
     if prepared.trial.recording is not None:
         return
-    if message_format_of(prepared.driver) and any(one.kind == Messages.name for one in prepared.generated.faults):
+    if prepared.driver.message_format and any(one.kind == Messages.name for one in prepared.generated.faults):
         yield "--faults messages requires the built-in server (--system builtin); write the filter into a --plan"
     for fault in FaultPlan.from_data(prepared.trial.plan).faults:
         if fault.episode_name or fault.purpose:
@@ -107,7 +107,7 @@ def _impossible_fault(fault: PlannedFault, prepared: Prepared) -> Iterator[str]:
         yield "messages: the rule count affects nothing, so it cannot be part of a plan; use it in a test"
     if kind.needs != "messages" or driver.test_hooks or prepared.trial.runs_in.is_simulated:
         return
-    if kind is Messages or (plugins.is_reference(fault.kind) and message_format_of(driver)):
+    if kind is Messages or (plugins.is_reference(fault.kind) and driver.message_format):
         yield from filter(None, [_obstacle_to_filter(fault, prepared)])
         return
     also_works_on_databases = getattr(kind, "on_sql", False)
