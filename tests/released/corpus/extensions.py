@@ -1,4 +1,4 @@
-"""Clients, checkers, faults and workloads, written with the interface of release 0.4.0."""
+"""Clients, checkers, faults and workloads."""
 
 import json
 import time

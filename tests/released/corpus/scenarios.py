@@ -1,4 +1,4 @@
-"""Users' pytest tests, written with the interface of release 0.4.0."""
+"""Users' pytest tests."""
 
 import asyncio
 import time
