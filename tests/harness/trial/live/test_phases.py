@@ -30,7 +30,8 @@ def healed(fault, effective):
 def test_a_trial_is_extended_while_a_kind_has_had_no_effect(events, seconds):
     async def main(_):
         loop = asyncio.get_running_loop()
-        began, trial = loop.time(), Trial(faults=("kill:leader", "pause"), duration_s=200)
+        plan = ({"kind": "kill", "target": "one", "at_us": 0, "duration_us": 1000},)
+        began, trial = loop.time(), Trial(faults=("kill:leader", "pause"), plan=plan, duration_s=200)
         await _time_is_up(trial, loop.create_future(), asyncio.Event(), Collected(recorder=None, faults=events))
         return loop.time() - began
 
