@@ -6,12 +6,12 @@ STAMP := $(VENV)/.installed
 # Some images set it; here it would have each of the thousands of processes that tests start compile what it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check lint linters test plain lowest-versions scenarios scenarios-sim flakes fuzz bench bench-bugs bench-kafka compiled docs tutorial lock clean nightly mutation
+.PHONY: help install demo check lint linters test plain lowest-versions scenarios scenarios-sim flakes fuzz bench bench-bugs bench-kafka compiled docs tutorial stress-guide lock clean nightly mutation
 
 # The first group has the targets with `##`, and the second those with `###`.
 help:
 	@sed -nE 's/^([a-z-]+):.* ## /\1\t/p' $(MAKEFILE_LIST) | expand -t 18
-	@printf '.ci/run\teverything, in one queue; see .ci/run --help\n' | expand -t 18
+	@printf '.ci/run\tthe demo, the quick tests and a draw of the others, in 25 minutes; see .ci/run --help\n' | expand -t 18
 	@printf '\nLess often:\n'
 	@sed -nE 's/^([a-z-]+):.* ### /\1\t/p' $(MAKEFILE_LIST) | expand -t 18
 
@@ -24,9 +24,8 @@ $(STAMP): pyproject.toml requirements.lock
 
 install: $(STAMP) ### make .venv and install seatrial in it
 
-demo: $(STAMP)   ## a sound 3-node cluster passes; then a flaky test and a search each show a bug, and its fix is verified
-	$(BIN)/seatrial run --system builtin --workload log,kv --faults partition,kill,pause --duration 30s --seed 7
-	$(BIN)/python scripts/readme_story.py stress
+demo: $(STAMP)   ## a sound 3-node cluster passes; then a flaky test and a search each show a bug, and a fix is verified
+	$(BIN)/seatrial run --system builtin --workload log,kv --faults partition,kill,pause --duration 12s --seed 7
 	$(BIN)/python scripts/readme_story.py
 
 lint: linters    ### the linters and the rules for the structure of the source
@@ -99,6 +98,9 @@ nightly:         ### the long runs that are due (hours)
 
 tutorial: $(STAMP) ### run the commands of the tutorial
 	$(BIN)/python scripts/readme_story.py tutorial
+
+stress-guide: $(STAMP) ### run the commands of the guide to `stress`
+	$(BIN)/python scripts/readme_story.py stress
 
 lock: $(STAMP)   ### resolve requirements.lock again from pyproject.toml
 	$(BIN)/python -m pip install --quiet uv

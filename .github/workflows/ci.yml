@@ -48,8 +48,8 @@ jobs:
       - uses: dtolnay/rust-toolchain@stable
       - if: matrix.run == 'main'
         env:
-          SEED: ${{ github.event_name == 'schedule' && github.run_number || 1 }}
-        run: .ci/run --seed "$SEED"
+          OPTIONS: ${{ github.event_name == 'schedule' && format('--seed={0}', github.run_number) || '' }}
+        run: .ci/run ${OPTIONS:+"$OPTIONS"}
       - if: matrix.run != 'main'
         env:
           NAME: ${{ matrix.run }}

@@ -1,4 +1,4 @@
-"""Run `make demo`, `make test` and every other test function, and name the long runs that are due."""
+"""Run `make demo`, `make test` and as many costly tests as fit 25 minutes, and name the long runs that are due."""
 
 import argparse
 import dataclasses
@@ -8,27 +8,17 @@ import sys
 import tempfile
 import time
 
-from tests.ci import long_runs, steps
+from tests.ci import changes, long_runs, steps
 from tests.ci.cpu_clock import CpuClock
-from tests.ci.journal import CannotResume, Journal, Outcome
+from tests.ci.drawing import is_among
+from tests.ci.journal import LAST_RUN, CannotResume, Outcome
 from tests.ci.long_runs import ROOT
+from tests.ci.settings import Settings
 from tests.ci.steps import MAIN_QUEUE, MAIN_WORKERS, Interrupted, Step
 from tests.ci.summary import lines_of, summarize
 
-JOURNAL = Journal(ROOT / ".ci/last-run")
 MAIN_RUN_S_MAX = 80 * 60  # A CI job that is killed at 90 minutes could not say what is left.
 DUE = "due"
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class Settings:
-    """The settings of a run. A resumed run has the same settings, and the same files."""
-
-    paths: list[str]
-    seed: int | None  # None runs all cases.
-    long_runs: list[str]
-    is_release: bool
-    checkout_hash: str
 
 
 def checkout_hash() -> str:
@@ -40,11 +30,13 @@ def command_line() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog=".ci/run", description=__doc__)
     parser.add_argument("paths", nargs="*", metavar="PATH", help="run only the tests in these directories or files")
     cases = parser.add_mutually_exclusive_group()
-    cases.add_argument("--seed", type=int, default=1, help="draw the cases of costly tests with it (default: 1)")
-    cases.add_argument("--all-cases", action="store_true", help="run all cases of costly tests, which takes hours")
+    cases.add_argument("--seed", type=int, help="draw the costly tests with it (default: the hash of the files)")
+    cases.add_argument(
+        "--all-cases", action="store_true", help="run all costly tests with all their cases, which takes hours"
+    )
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--long", nargs="+", choices=names, default=[], help="run these long runs instead")
-    mode.add_argument("--release", action="store_true", help="also fail if a long run is due")
+    mode.add_argument("--release", action="store_true", help="run every test function, and fail if a long run is due")
     mode.add_argument("--resume", action="store_true", help="continue the last run; no file may have changed")
     return parser
 
@@ -53,35 +45,45 @@ def new_settings(options: argparse.Namespace) -> Settings:
     names = [name for name in options.long if name != DUE]
     if DUE in options.long:
         names += [run.name for run in long_runs.due_runs() if run.name not in names]
-    return Settings(
+    files_hash, changed = checkout_hash(), changes.changed_files()
+    seed = int(files_hash[:8], 16) if options.seed is None else options.seed
+    settings = Settings(
         paths=options.paths,
-        seed=None if options.all_cases else options.seed,
+        seed=None if options.all_cases else seed,
         long_runs=names,
         is_release=options.release,
-        checkout_hash=checkout_hash(),
+        checkout_hash=files_hash,
+        last_failures=LAST_RUN.failures(),
+        changed_tests=sorted(set(filter(None, map(changes.tests_of, changed)))),
+        unchanged_runs=[],
     )
+    if not settings.has_budget:
+        return settings
+    isolated = [run for run in long_runs.read_long_runs().values() if run.is_isolated]
+    unchanged = [run.name for run in isolated if not any(is_among(file, run.inputs) for file in changed)]
+    return dataclasses.replace(settings, unchanged_runs=unchanged)
 
 
 def resumed_settings() -> Settings:
-    settings = Settings(**JOURNAL.settings())
+    settings = LAST_RUN.settings()
     if settings.checkout_hash != checkout_hash():
         raise CannotResume("files have changed since the last run began, so its results no longer hold")
     return settings
 
 
 def main_steps(settings: Settings) -> list[Step]:
-    first = [steps.prerequisite("make install")] if settings.paths else steps.new_user_steps(JOURNAL)
-    queue = steps.queue_step(MAIN_QUEUE, JOURNAL, workers=MAIN_WORKERS, paths=settings.paths, seed=settings.seed)
+    first = [steps.prerequisite("make install")] if settings.paths else steps.new_user_steps(LAST_RUN, settings)
+    queue = steps.queue_step(MAIN_QUEUE, LAST_RUN, settings, workers=MAIN_WORKERS, paths=settings.paths)
     return [*first, steps.prerequisite(".ci/install"), queue]
 
 
 def run_steps(planned: list[Step], clock: CpuClock, deadline: float | None) -> None:
     """Run the steps that have no result yet. One that has failed keeps that result, since a test never retries."""
     for step in planned:
-        result = JOURNAL.results().get(step.name)
+        result = LAST_RUN.results().get(step.name)
         if result is None:
             result = steps.run_step(step, clock, deadline)
-            JOURNAL.append(result)
+            LAST_RUN.append(result)
         if step.is_prerequisite and result.outcome == Outcome.FAILED:
             return
 
@@ -89,7 +91,9 @@ def run_steps(planned: list[Step], clock: CpuClock, deadline: float | None) -> N
 def steps_of_long_runs(settings: Settings) -> dict[str, list[Step]]:
     table = long_runs.read_long_runs()
     installation = [steps.prerequisite("make install"), steps.prerequisite(".ci/install all")]
-    return {name: installation + steps.steps_of_long_run(table[name], JOURNAL) for name in settings.long_runs}
+    return {
+        name: installation + steps.steps_of_long_run(table[name], LAST_RUN, settings) for name in settings.long_runs
+    }
 
 
 def run_long(steps_by_name: dict[str, list[Step]], settings: Settings, clock: CpuClock) -> None:
@@ -97,7 +101,7 @@ def run_long(steps_by_name: dict[str, list[Step]], settings: Settings, clock: Cp
     table = long_runs.read_long_runs()
     for name, planned in steps_by_name.items():
         run_steps(planned, clock, deadline=None)
-        if summarize(planned, JOURNAL).has_passed and checkout_hash() == settings.checkout_hash:
+        if summarize(planned, LAST_RUN).has_passed and checkout_hash() == settings.checkout_hash:
             long_runs.record_pass(name, long_runs.hash_of(table[name].inputs))
 
 
@@ -112,7 +116,7 @@ def execute(settings: Settings, clock: CpuClock) -> list[Step]:
         if steps_by_name:
             run_long(steps_by_name, settings, clock)
         else:
-            deadline = None if settings.seed is None else time.monotonic() + MAIN_RUN_S_MAX
+            deadline = time.monotonic() + MAIN_RUN_S_MAX if settings.has_budget else None
             run_steps(planned, clock, deadline)
     except Interrupted as reason:
         print(f"\nThe run has stopped, because {reason}. `.ci/run --resume` continues it.")
@@ -121,15 +125,18 @@ def execute(settings: Settings, clock: CpuClock) -> list[Step]:
 
 def report(planned: list[Step], settings: Settings, clock: CpuClock) -> bool:
     """Print the summary, and return whether the run has passed."""
-    summary = summarize(planned, JOURNAL)
+    summary = summarize(planned, LAST_RUN)
     print(*lines_of(summary), "", sep="\n")
     if not clock.is_complete:
         print("The CPU times omit daemons and forks of templates, because this host denies perf_event_open.")
-    if summary.unsampled_cases:
-        print(f"--seed {settings.seed} left out {summary.unsampled_cases} cases of costly tests.")
-    due = [run.name for run in long_runs.due_runs()]
+    if summary.left_out:
+        print(f"--seed {settings.seed} left out {summary.left_out} costly tests.")
+    if settings.unchanged_runs:
+        print(f"These parts are unchanged, so none of their tests has run: {', '.join(settings.unchanged_runs)}.")
+    # A release has just run those that join the main queue.
+    due = [run.name for run in long_runs.due_runs() if not (settings.is_release and run.joins_main_queue)]
     if due:
-        print(f"These long runs are due, and a release requires them: {', '.join(due)}. Run `.ci/run --long due`.")
+        print(f"These long runs are due: {', '.join(due)}. Run `.ci/run --long due`.")
     has_changed = checkout_hash() != settings.checkout_hash
     if has_changed:
         print("Files have changed during the run, so its results do not count for a release or as a long run.")
@@ -156,14 +163,17 @@ def main() -> int:
         print("No long run is due.")
         return 0
     if not options.resume:
-        JOURNAL.begin(dataclasses.asdict(settings))
+        LAST_RUN.begin(settings)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     clock = CpuClock()
     with tempfile.TemporaryDirectory() as empty_cache:
         os.environ["NEW_USER_CACHE"] = empty_cache  # `make demo` and `make test` share it.
         planned = execute(settings, clock)
-    return 0 if report(planned, settings, clock) else 1
+    has_passed = report(planned, settings, clock)
+    if has_passed and settings.is_whole:
+        changes.record_pass()
+    return 0 if has_passed else 1
 
 
 if __name__ == "__main__":

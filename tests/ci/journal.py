@@ -9,6 +9,9 @@ import json
 import shutil
 from pathlib import Path
 
+from tests.ci.long_runs import ROOT
+from tests.ci.settings import Settings
+
 
 class Outcome(enum.StrEnum):
     PASSED = "passed"
@@ -30,7 +33,8 @@ class Queue:
     """The tests that pytest has collected for one queue."""
 
     tests: list[str]
-    unsampled_cases: int
+    costly_tests: list[str]  # those of them that `make test` omits
+    left_out: int  # the costly tests that were not drawn
     skipped_files: dict[str, str]  # the reason for each file that was skipped as a whole
 
 
@@ -44,17 +48,17 @@ class Journal:
         self._settings = directory / "settings.json"
         self._results = directory / "results.jsonl"
 
-    def begin(self, settings: dict) -> None:
+    def begin(self, settings: Settings) -> None:
         if self.directory.exists():
             shutil.rmtree(self.directory)
         self.directory.mkdir(parents=True)
         self._results.touch()
-        self._settings.write_text(json.dumps(settings))
+        self._settings.write_text(json.dumps(dataclasses.asdict(settings)))
 
-    def settings(self) -> dict:
+    def settings(self) -> Settings:
         if not self._settings.exists():
             raise CannotResume("there is no run to resume")
-        return json.loads(self._settings.read_text())
+        return Settings(**json.loads(self._settings.read_text()))
 
     def append(self, result: Result) -> None:
         """Write one line with one system call, because several workers append at once."""
@@ -69,6 +73,11 @@ class Journal:
             results[fields["name"]] = Result(**fields | {"outcome": Outcome(fields["outcome"])})
         return results
 
+    def failures(self) -> list[str]:
+        """Return the commands and tests that have failed, if there was a run."""
+        results = self.results() if self._results.exists() else {}
+        return [name for name, result in results.items() if result.outcome == Outcome.FAILED]
+
     def store_queue(self, name: str, queue: Queue) -> None:
         (self.directory / f"{name}.queue.json").write_text(json.dumps(dataclasses.asdict(queue)))
 
@@ -76,3 +85,9 @@ class Journal:
         """Return None if pytest has not got as far as collecting the tests."""
         path = self.directory / f"{name}.queue.json"
         return Queue(**json.loads(path.read_text())) if path.exists() else None
+
+    def queues(self) -> list[Queue]:
+        return [Queue(**json.loads(path.read_text())) for path in self.directory.glob("*.queue.json")]
+
+
+LAST_RUN = Journal(ROOT / ".ci/last-run")

@@ -23,9 +23,8 @@ class LongRun:
     prepare: list[str] = dataclasses.field(default_factory=list)
     commands: list[str] = dataclasses.field(default_factory=list)
     workers: int = 3
-
-    def has_test(self, test: str) -> bool:
-        return any(test == entry or test.startswith((f"{entry}/", f"{entry}::", f"{entry}[")) for entry in self.tests)
+    is_isolated: bool = False
+    joins_main_queue: bool = False
 
 
 def read_long_runs() -> dict[str, LongRun]:

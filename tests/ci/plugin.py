@@ -1,23 +1,26 @@
 """The pytest plugin of `.ci/run`. It selects the tests of a queue, and writes each result to the journal."""
 
-import hashlib
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from pathlib import Path
 
 import pytest
+from tests.ci.costs import UNKNOWN, read_costs
 from tests.ci.cpu_clock import CpuClock
+from tests.ci.drawing import in_turns, is_among, shuffled, within_budget
 from tests.ci.journal import Journal, Outcome, Queue, Result
 from tests.ci.long_runs import read_long_runs
-from tests.ci.steps import MAIN_QUEUE
+from tests.ci.steps import BUDGET, MAIN_QUEUE
 
+ALWAYS = ["tests/tidy/test_make_targets.py::test_the_target_passes[linters]", "tests/tidy/test_tidy.py"]
+PLANTED_BUGS = ["tests/harness/planted"]
+STORED_DATA = ["tests/released"]
 NOT_RUN = "[NOTRUN]"  # Pytest puts this before the reason of `xfail(run=False)`.
 
 
 def pytest_addoption(parser):
     parser.addoption("--ci-journal", type=Path, metavar="DIRECTORY", help="record results, and omit finished tests")
     parser.addoption("--ci-queue", metavar="NAME", help=f"keep the tests of this long run, or of `{MAIN_QUEUE}`")
-    parser.addoption("--ci-seed", type=int, metavar="N", help="draw the cases of sampled tests with this seed")
 
 
 def pytest_configure(config):
@@ -28,26 +31,47 @@ def pytest_configure(config):
         config.pluginmanager.register(_Controller(Journal(config.getoption("ci_journal"))))
 
 
-def is_in_queue(item, queue, long_runs):
+def is_costly(item):
+    return bool(item.get_closest_marker("full") or item.get_closest_marker("external"))
+
+
+def is_in_queue(item, queue, long_runs, settings):
     """The quick tests of a long run also belong to the main queue."""
     if queue != MAIN_QUEUE:
-        return long_runs[queue].has_test(item.nodeid)
-    is_quick = not item.get_closest_marker("full") and not item.get_closest_marker("external")
-    return is_quick or not any(run.has_test(item.nodeid) for run in long_runs.values())
+        return is_among(item.nodeid, long_runs[queue].tests)
+    runs = [run for run in long_runs.values() if is_among(item.nodeid, run.tests)]
+    is_wanted = not settings.has_budget or is_among(item.nodeid, [*settings.changed_tests, *settings.last_failures])
+    return not is_costly(item) or all(run.joins_main_queue and is_wanted for run in runs)
 
 
-def unsampled_cases(items, seed):
-    """Return the cases that the seed omits, which are never all. A new case displaces at most one that was drawn."""
-    cases_by_function = defaultdict(list)
+def sampled(items, seed):
+    """Return the items without the cases that the seed omits, which are never all of a function."""
+    cases_by_function = defaultdict(dict)
     for item in items:
         if item.get_closest_marker("sampled"):
-            cases_by_function[item.nodeid.partition("[")[0]].append(item)
+            cases_by_function[item.nodeid.partition("[")[0]][item.nodeid] = item
     omitted = set()
     for cases in cases_by_function.values():
-        cases.sort(key=lambda item: hashlib.sha256(f"{seed} {item.nodeid}".encode()).digest())
-        (count,) = cases[0].get_closest_marker("sampled").args
-        omitted.update(cases[max(count, 1) :])
-    return omitted
+        tests = shuffled(cases, seed)
+        (count,) = cases[tests[0]].get_closest_marker("sampled").args
+        omitted.update(tests[max(count, 1) :])
+    return [item for item in items if item.nodeid not in omitted]
+
+
+def drawn(items, settings):
+    """Return the quick tests, and the costly ones that fit the budget. The longest files come first."""
+    costs = defaultdict(lambda: UNKNOWN, read_costs())
+    tests = shuffled((item.nodeid for item in items if is_costly(item)), settings.seed)
+    first, *groups = (
+        [test for test in tests if is_among(test, places)]
+        for places in ([*settings.last_failures, *ALWAYS], PLANTED_BUGS, STORED_DATA, settings.changed_tests)
+    )
+    chosen = set(within_budget([*first, *in_turns(groups, costs.__getitem__), *tests], BUDGET, costs.__getitem__))
+    wall_s_by_file = Counter()
+    for item in items:
+        wall_s_by_file[item.path] += costs[item.nodeid].wall_s if item.nodeid in chosen else 0
+    kept = [item for item in items if item.nodeid in chosen or not is_costly(item)]
+    return sorted(kept, key=lambda item: -wall_s_by_file[item.path])
 
 
 def skip_reason_of(report):
@@ -90,14 +114,21 @@ class _Recorder:
         items[:] = remaining
 
     def _select(self, config, items):
-        name, seed = config.getoption("ci_queue"), config.getoption("ci_seed")
-        long_runs = read_long_runs()
-        members = [item for item in items if is_in_queue(item, name, long_runs)]
-        omitted = set() if seed is None else unsampled_cases(members, seed)
-        selected = [item for item in members if item not in omitted]
+        name, settings, long_runs = config.getoption("ci_queue"), self._journal.settings(), read_long_runs()
+        selected = members = [item for item in items if is_in_queue(item, name, long_runs, settings)]
+        if name == MAIN_QUEUE and settings.seed is not None:
+            failed = {item for item in members if item.nodeid in settings.last_failures}
+            wanted = failed.union(sampled(members, settings.seed))
+            selected = [item for item in members if item in wanted]
+        if settings.has_budget:
+            selected = drawn(selected, settings)
         if config.workerinput["workerid"] == "gw0":  # All workers collect the same.
-            tests = [item.nodeid for item in selected]
-            queue = Queue(tests=tests, unsampled_cases=len(omitted), skipped_files=self._skipped_files)
+            queue = Queue(
+                tests=[item.nodeid for item in selected],
+                costly_tests=[item.nodeid for item in selected if is_costly(item)],
+                left_out=len(members) - len(selected),
+                skipped_files=self._skipped_files,
+            )
             self._journal.store_queue(name, queue)
         return selected
 

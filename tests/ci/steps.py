@@ -9,16 +9,20 @@ import sys
 import time
 from pathlib import Path
 
+from tests.ci.costs import Cost
 from tests.ci.cpu_clock import CpuClock
 from tests.ci.journal import Journal, Outcome, Result
-from tests.ci.long_runs import ROOT, LongRun
+from tests.ci.long_runs import ROOT, LongRun, read_long_runs
+from tests.ci.settings import Settings
 
 MAIN_QUEUE = "main"
 MAIN_WORKERS = 3  # Tests of real processes spend half of their time waiting.
+QUEUE_S = 12 * 60  # The steps before the main queue take the rest of 25 minutes on two cores.
+BUDGET = Cost(cpu_s=2 * QUEUE_S, wall_s=MAIN_WORKERS * QUEUE_S)
+FAILURES_MAX = 5
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "seatrial"
 CLEAN_UP_S = 120  # for an interrupted step to stop its nodes
-# These would deselect tests, overwrite the expected results, or test an earlier release.
-IGNORED_VARIABLES = ("PYTEST_ADDOPTS", "SEATRIAL_REWRITE", "SEATRIAL_RELEASE")
+IGNORED_VARIABLES = ("PYTEST_ADDOPTS", "SEATRIAL_REWRITE")  # They deselect tests, or overwrite the expected results.
 NO_TEST_IS_LEFT = 5  # pytest's exit status, if the journal has a result for every test
 
 
@@ -38,32 +42,36 @@ def prerequisite(command: str) -> Step:
     return Step(name=command, command=command, is_prerequisite=True)
 
 
-def recording_options(journal: Journal) -> list[str]:
-    return ["-p", "tests.ci.plugin", f"--ci-journal={journal.directory}"]
+def pytest_options(journal: Journal, settings: Settings) -> list[str]:
+    options = ["-p", "tests.ci.plugin", f"--ci-journal={journal.directory}"]
+    if settings.is_whole and not settings.is_release:
+        options.append(f"--maxfail={FAILURES_MAX}")
+    table = read_long_runs()
+    return options + [f"--ignore={place}" for name in settings.unchanged_runs for place in table[name].tests]
 
 
-def new_user_steps(journal: Journal) -> list[Step]:
+def new_user_steps(journal: Journal, settings: Settings) -> list[Step]:
     """Return the two commands of the README. They come first, since leftover packages would hide a missing step."""
-    arguments = shlex.quote(f"ARGS={shlex.join(recording_options(journal))}")
+    arguments = shlex.quote(f"ARGS={shlex.join(pytest_options(journal, settings))}")
     return [
         Step(name="make demo", command="scripts/as-new-user.sh make demo", is_prerequisite=True),
         Step(name="make test", command=f"scripts/as-new-user.sh make test {arguments}", is_prerequisite=True),
     ]
 
 
-def queue_step(name: str, journal: Journal, *, workers: int, paths: list[str], seed: int | None) -> Step:
-    words = [".venv/bin/python", "-m", "pytest", "-q", "-n", str(workers), "--dist", "worksteal"]
-    words += [*recording_options(journal), f"--ci-queue={name}"]
-    if seed is not None:
-        words.append(f"--ci-seed={seed}")
+def queue_step(name: str, journal: Journal, settings: Settings, *, workers: int, paths: list[str]) -> Step:
+    # The few tests that are drawn from a file share its fixtures. In other queues, one file may be most of the work.
+    distribution = ["loadfile", "--no-loadscope-reorder"] if settings.has_budget else ["worksteal"]
+    words = [".venv/bin/python", "-m", "pytest", "-q", "-n", str(workers), "--dist", *distribution]
+    words += [*pytest_options(journal, settings), f"--ci-queue={name}"]
     return Step(name=f"the queue `{name}`", command=shlex.join([*words, *paths]), queue=name)
 
 
-def steps_of_long_run(run: LongRun, journal: Journal) -> list[Step]:
+def steps_of_long_run(run: LongRun, journal: Journal, settings: Settings) -> list[Step]:
     steps = [prerequisite(command) for command in run.prepare]
     if run.tests:
         paths = sorted({entry.partition("::")[0] for entry in run.tests})
-        steps.append(queue_step(run.name, journal, workers=run.workers, paths=paths, seed=None))
+        steps.append(queue_step(run.name, journal, settings, workers=run.workers, paths=paths))
     return steps + [Step(name=command, command=command) for command in run.commands]
 
 

@@ -20,7 +20,7 @@ class Summary:
     empty_queues: list[str] = dataclasses.field(default_factory=list)
     skips: dict[str, str] = dataclasses.field(default_factory=dict)  # the reason for each test or file
     undeclared_reasons: set[str] = dataclasses.field(default_factory=set)
-    unsampled_cases: int = 0
+    left_out: int = 0
 
     @property
     def has_passed(self) -> bool:
@@ -44,7 +44,7 @@ def summarize(steps: list[Step], journal: Journal) -> Summary:
                 summary.empty_queues.append(step.name)
             tests |= dict.fromkeys(queue.tests)
             summary.skips |= queue.skipped_files
-            summary.unsampled_cases += queue.unsampled_cases
+            summary.left_out += queue.left_out
     for test in tests:
         result = results.get(test)
         if result is None:

@@ -7,9 +7,10 @@ import signal
 import subprocess
 import sys
 import time
+from collections import Counter
 
 import pytest
-from tests.ci import long_runs, skips, steps
+from tests.ci import changes, long_runs, skips, steps
 from tests.ci.long_runs import ROOT
 
 MAKEFILE = """
@@ -52,12 +53,13 @@ class Project:
         # The plugins of this checkout would take most of the time.
         python = f'#!/bin/sh\nPYTEST_DISABLE_PLUGIN_AUTOLOAD=1 exec {sys.executable} "$@" -p xdist.plugin\n'
         self.write(".venv/bin/python", python)
-        self.write(".gitignore", "*.log\n__pycache__\n.pytest_cache\n/.ci/last-run\n")
+        self.write(".gitignore", "*.log\n__pycache__\n.pytest_cache\n/.ci/last-*\n")
         self.write("Makefile", MAKEFILE)
         self.write("pytest.ini", PYTEST_INI)
         self.write("rare.txt", "sound")
         self.write("tests/ci/long_runs.toml", LONG_RUNS)
         self.write("tests/ci/long_runs_passed.json", "{}")
+        self.write("tests/ci/costs.json", "{}")
         self.write("tests/ci/skips.toml", SKIPS)
         self.write("tests/test_rare.py", HEADER + RARE_TESTS)
         subprocess.run(["git", "init", "-q"], cwd=root, check=True)
@@ -80,6 +82,24 @@ class Project:
         output, _ = process.communicate(timeout=300)
         assert process.returncode == status, output
         return output
+
+    def commit(self):
+        identity = ["-c", "user.name=tests", "-c", "user.email=tests@example.invalid"]
+        for command in (["add", "-A"], [*identity, "commit", "-qm", "Change"]):
+            subprocess.run(["git", *command], cwd=self.root, check=True)
+
+    def add_costly_tests(self, *directories):
+        """Give each directory ten tests, of which the budget has room for six in all."""
+        costs = {}
+        for directory in directories:
+            name = directory.rpartition("/")[2]
+            text = f'@pytest.mark.full\n@pytest.mark.parametrize("n", range(10))\ndef test_{name}(n):\n'
+            self.write(f"{directory}/test_{name}.py", f'{HEADER}{text}    assert os.getenv("FAILS") != f"{name}{{n}}"')
+            costs |= {f"{directory}/test_{name}.py::test_{name}[{n}]": (steps.BUDGET.cpu_s / 6, 1) for n in range(10)}
+        self.write("tests/ci/costs.json", json.dumps(costs))
+
+    def functions_that_ran(self):
+        return Counter(name.removeprefix("test_").partition("[")[0] for name in self.tests_that_ran())
 
     def tests_that_ran(self):
         return sorted((self.root / "ran.log").read_text().split())
@@ -113,10 +133,26 @@ def test_the_stored_data_of_releases_is_never_sampled():
     assert [file.name for file in files if "mark.sampled" in file.read_text()] == []
 
 
-@pytest.mark.parametrize("name", ["PYTEST_ADDOPTS", "SEATRIAL_REWRITE", "SEATRIAL_RELEASE"])
+@pytest.mark.parametrize("name", ["PYTEST_ADDOPTS", "SEATRIAL_REWRITE"])
 def test_a_variable_that_weakens_the_tests_does_not_reach_them(name, monkeypatch):
     monkeypatch.setenv(name, "1")
     assert name not in steps.environment()
+
+
+@pytest.mark.parametrize(
+    ("file", "tests"),
+    [
+        ("src/seatrial/harness/search/draw/trials.py", "tests/harness/search/draw"),
+        ("src/seatrial/engine/native/base/any.c", "tests/engine"),
+        ("src/seatrial/history.py", "tests/base"),
+        ("tests/engine/programs/waiters.c", "tests/engine"),
+        ("tests/engine/test_build.py", "tests/engine/test_build.py"),
+        ("docs/index.md", "tests/docs"),
+        ("LICENSE", None),
+    ],
+)
+def test_a_file_is_tested_by_the_nearest_directory_that_mirrors_it(file, tests):
+    assert changes.tests_of(file) == tests
 
 
 @pytest.mark.slow
@@ -139,21 +175,67 @@ def test_known(): assert False
 @pytest.mark.full
 def test_nested(request):
     options = [word for word in request.config.invocation_params.args if word.startswith("--ci-")]
-    assert len(options) == 3
+    assert len(options) == 2
     subprocess.check_call([".venv/bin/python", "-m", "pytest", "-ptests.ci.plugin", *options, "--co", "-k", "quick"])
 """
         project.write("tests/test_a.py", HEADER + tests)
-        output = project.run(status=0)
+        output = project.run("--seed", "1", status=0)
         costly = [name for name in project.tests_that_ran() if "costly" in name]
         others = [name.removeprefix("test_") for name in project.tests_that_ran() if name not in costly]
         assert others == ["cheap[0]", "cheap[1]", "known", "nested", "optional", "optional", "quick", "rare_quick"]
         assert len(costly) == 2
-        assert "left out 18 cases" in output
+        assert "left out 18 costly tests" in output
         assert output.endswith("PASSED: 9 passed, 0 failed, 0 skipped\n")
 
         project.run("--seed", "2", "tests/test_a.py::test_costly", status=0)
         assert len(project.tests_that_ran()) == 2
         assert project.tests_that_ran() != costly
+
+    def test_the_budget_goes_to_planted_bugs_stored_data_and_what_changed_since_the_last_pass(self, project):
+        project.add_costly_tests("tests/harness/planted", "tests/released", "tests/changed", "tests/other")
+        project.write("tests/ci/long_runs.toml", LONG_RUNS + "is_isolated = true")
+        project.commit()
+        project.run(status=0)
+        assert project.functions_that_ran()["rare_quick"] == 1
+
+        project.write("src/seatrial/changed/module.py", "")
+        project.commit()
+        output = project.run(status=0)
+        assert project.functions_that_ran() == {"planted": 2, "released": 2, "changed": 2}
+        assert "left out 34 costly tests" in output and "none of their tests has run: rare" in output
+
+        project.run("--release", status=1)
+        assert project.functions_that_ran().total() == 41
+
+    def test_a_test_that_failed_is_drawn_next_time(self, project, monkeypatch):
+        project.add_costly_tests("tests/released", "tests/other")
+        project.commit()
+        project.write(".ci/last-pass", subprocess.getoutput(f"git -C {project.root} rev-parse HEAD"))
+        monkeypatch.setenv("FAILS", "other7")
+        project.run("tests/other", status=1)
+        assert "== Failed\ntests/other/test_other.py::test_other[7]\n" in project.run(status=1)
+        assert project.functions_that_ran() == {"other": 1, "released": 5, "rare_quick": 1}
+
+    def test_a_run_stops_after_five_failures(self, project):
+        tests = '@pytest.mark.full\n@pytest.mark.parametrize("n", range(40))\ndef test_a(n): assert False'
+        project.write("tests/test_a.py", HEADER + tests)
+        assert "== Not run\n" in project.run(status=1)
+        assert 5 <= project.functions_that_ran()["a"] < 40
+
+    def test_a_long_run_that_joins_the_queue_is_drawn_only_after_a_change_and_runs_for_a_release(self, project):
+        project.write("tests/ci/long_runs.toml", LONG_RUNS + "joins_main_queue = true")
+        project.commit()
+        project.run(status=0)
+        assert "test_rare_long" in project.tests_that_ran()
+        project.run(status=0)
+        assert "test_rare_long" not in project.tests_that_ran()
+        project.run("--release", status=0)
+        assert "test_rare_long" in project.tests_that_ran()
+
+        subprocess.run([sys.executable, "-m", "tests.ci.costs"], cwd=project.root, check=True)
+        assert list(json.loads((project.root / "tests/ci/costs.json").read_text())) == [
+            "tests/test_rare.py::test_rare_long"
+        ]
 
     def test_a_skip_fails_unless_it_is_declared_for_this_host(self, project):
         project.write("tests/test_a.py", HEADER + 'def test_declared(): pytest.skip("needs a tape drive")')
@@ -233,7 +315,7 @@ def test_a(n):
         assert "Files have changed during the run" in project.run("--release", status=1)
 
     def test_a_long_run_is_due_until_it_has_passed_on_its_inputs(self, project):
-        assert "a release requires them: rare" in project.run("--release", status=1)
+        assert "are due: rare" in project.run("--release", status=1)
         assert "test_rare_long" not in project.tests_that_ran()
 
         assert "are due" not in project.run("--long", "due", status=0)
@@ -242,4 +324,4 @@ def test_a(n):
         assert project.run("--long", "due", status=0) == "No long run is due.\n"
 
         project.write("rare.txt", "broken")
-        assert "a release requires them: rare" in project.run("--long", "due", status=1)
+        assert "are due: rare" in project.run("--long", "due", status=1)

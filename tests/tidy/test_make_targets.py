@@ -11,7 +11,7 @@ DEADLINE_S = 1200
 pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(DEADLINE_S + 30)]
 
 
-@pytest.mark.parametrize("target", ["linters", "plain", "lowest-versions", "docs", "tutorial"])
+@pytest.mark.parametrize("target", ["linters", "plain", "lowest-versions", "docs", "tutorial", "stress-guide"])
 def test_the_target_passes(target):
     # Some targets run pytest, which must not take itself for a worker of this run.
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
