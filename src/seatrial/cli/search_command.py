@@ -66,7 +66,7 @@ def search_command(
     """Search, shrink the findings, print the result and return the exit status. Raises BadTrial."""
     require_place_for_junit(junit_file)
     require_coverage(lcov, space.base.environment)
-    limit, progress = limit or TimeLimit(RealClock()), Display(sys.stderr)
+    limit, progress = limit or TimeLimit(RealClock()), Progress(sys.stderr)
     earlier = Earlier.load(space.driver.name, space.base, findings_file, resume)
     if "seed" not in space.fixed and earlier.memory.seed is not msgspec.UNSET:
         space = replace(space, base=structs.replace(space.base, seed=earlier.memory.seed))
@@ -113,7 +113,7 @@ def search_command(
     return _print(search.reports.system, data, json=json, junit_file=junit_file, verbose=verbose)
 
 
-def _note_circumstances(progress: Display, search: Coordinator, earlier: Earlier, resume: Path | None) -> None:
+def _note_circumstances(progress: Progress, search: Coordinator, earlier: Earlier, resume: Path | None) -> None:
     for line in search.accounts.describe().splitlines():
         progress.note(f"  {line}")
     if resume is not None:

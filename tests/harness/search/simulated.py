@@ -120,7 +120,7 @@ def begun(
     root.mkdir()
     space = PlainSpace(base=structs.replace(pool.base, seed=seed), driver=pool.driver, fixed=fixed, plans=plans)
     earlier = Earlier.load(space.driver.name, space.base, findings, resume)
-    means = {"pool": pool, "limit": TimeLimit(pool, limit_s), "progress": Display(log or io.StringIO())}
+    means = {"pool": pool, "limit": TimeLimit(pool, limit_s), "progress": Progress(log or io.StringIO())}
     means |= {"host_cpu_s": pool.host_cpu_s, "fails_fast": fails_fast}
     search = Coordinator(space, Repeats(runs=runs, budget_s=budget_s), earlier, root=root, **means)
     search.begin()

@@ -74,7 +74,7 @@ class Coordinator:
         root: Path,
         pool: Pool,
         limit: TimeLimit,
-        progress: Display,
+        progress: Progress,
         host_cpu_s: Callable[[], float] = lambda: 0,
         fails_fast: bool = False,
     ) -> None:

@@ -24,7 +24,7 @@ def status_at(spent_s, left_s=math.inf):
 
 def test_a_log_gets_events_and_an_occasional_sign_of_life():
     log = io.StringIO()
-    progress = Display(log)
+    progress = Progress(log)
     progress.note("found it")
     for second in range(70):
         progress.show(status_at(second, 200 - 2 * second))
@@ -47,7 +47,7 @@ def test_a_trial_that_outlasts_its_budget_is_not_covered_by_the_time_left():
 
 def test_a_terminal_gets_the_findings_below_the_headline(monkeypatch):
     with terminal(monkeypatch, columns=30) as (stream, screen):
-        progress = Display(stream)
+        progress = Progress(stream)
         progress.show(status_at(1))
         assert screen() == ["2 trials, 1 finding", "random trials: 0 of 20 s", "finding  \\x1b[2Jlong long lon…"]
         progress.close()
