@@ -84,7 +84,7 @@ def test_a_history_that_cannot_be_read_is_unknown_with_its_line(
     ("arguments", "said"),
     [
         (["check", "x", "--model", "nonsense"], "no model 'nonsense'"),
-        (["check", "x", "--memory-limit", "much"], "not a memory size"),
+        (["check", "x", "--memory-limit", "much"], "is not a size"),
         (["run", "--duration", "soon"], "not a duration"),
         (["run", "--nodes", "0"], "1 to 50 nodes"),
         (["run", "--faults", "gremlins"], "no fault 'gremlins'"),

@@ -64,7 +64,7 @@ def budget(*, seconds: float | None = None, memory_bytes: int | None = None) -> 
         if seconds is not None and time.monotonic() - begun >= seconds:
             reason = f"out of time (limit {seconds:g} s)"
         elif memory_bytes is not None and resident >= memory_bytes:
-            reason = f"out of memory (limit {memory_bytes / 1e6:,.0f} MB)"
+            reason = f"out of memory (limit {memory_bytes / 2**20:,.0f} MB)"
         is_far = seconds is None and memory_bytes is not None and memory_bytes - resident > _FAR_BYTES
         signal.setitimer(signal.ITIMER_REAL, _GRACE_S if reason else _FAR_TICK_S if is_far else _TICK_S)
         if reason:

@@ -100,18 +100,6 @@ def leader_killed(scope: Scope) -> list[Episode]:
     return _outages(scope, _required(_kind(scope, _is_abrupt, Target.LEADER), "kill"), _leaders(scope))
 
 
-def leader_killed_after_election(scope: Scope) -> list[Episode]:
-    """First start a follower while the leader is down. It campaigns if the system elects its leader at all."""
-    setting = scope.setting
-    kind = _required(next(iter(untargeted(scope.choices, _is_abrupt)), None), "kill")
-    if not (setting.majority_wait_us and setting.tells_leader and setting.may_crash_all(kind)):
-        raise Impossible("no election would make a stall a failure")
-    follower = PlannedFault(at_us=0, duration_us=2 * DOWN_US, kind=kind, target=Target.FOLLOWER)
-    leader = replace(_outage(scope, kind, Target.LEADER, _patience_us(scope)), at_us=DOWN_US)
-    election = Episode(name=WITNESS, faults=[follower, beyond_budget(leader)], load=Load.STEADY)
-    return [election, *leader_killed(scope)]
-
-
 def leader_partitioned(scope: Scope) -> list[Episode]:
     _require_spare_node(scope)
     kind = _required(_kind(scope, is_cut, Target.LEADER), "partition")

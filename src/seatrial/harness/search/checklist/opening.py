@@ -23,7 +23,6 @@ from seatrial.harness.faults.generators.plain import (
     Effort,
     Impossible,
     has_many_writes,
-    leader_killed_after_election,
     member_replaced,
     snapshot_used,
 )
@@ -167,10 +166,6 @@ class Opening:
             return partial(member_replaced, effort=effort)
         return None
 
-    def further_trial(self, space: Space) -> ItemTrial | None:
-        """Return another trial for an item that lacks evidence, if one is due. The earlier trials must have ended."""
-        return self._election(space) or self._long_trial(space)
-
     def _start(self, name: str, space: Space, scenario: Scenario | None) -> ItemTrial | None:
         item = next(item for item in self._checklist.items if item.name == name)
         self._started[name] += 1
@@ -181,14 +176,8 @@ class Opening:
                 self.excluded[name] = str(reason)
             return None
 
-    def _election(self, space: Space) -> ItemTrial | None:
-        """A stall without the leader is a bug in a system that holds elections, so try once to provoke one."""
-        name = ItemName.LEADER_KILLED
-        is_due = self._checklist.result_of(name).has_stalled and self._started[name] == 1
-        return self._start(name, space, leader_killed_after_election) if is_due else None
-
-    def _long_trial(self, space: Space) -> ItemTrial | None:
-        """Return a trial with thousands of writes, if the item of snapshots needs one."""
+    def further_trial(self, space: Space) -> ItemTrial | None:
+        """Return a trial with thousands of writes, if `snapshot` needs one. The earlier trials must have ended."""
         next_trial = self._next_trial_after(ItemName.SNAPSHOT)
         if next_trial is None or not self._is_long:
             return None
