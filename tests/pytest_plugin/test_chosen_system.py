@@ -35,6 +35,18 @@ def test_a_failure_after_a_request_is_not_turned_into_a_skip(run_tests):
     result.stdout.fnmatch_lines(["*::test_fails FAILED*"])
 
 
+def test_an_option_on_the_command_line_sets_a_key_unless_the_test_sets_it(run_tests):
+    source = """
+import pytest
+
+@pytest.mark.cluster(nodes=1, options={"busy_polling": False})
+async def test_it(cluster):
+    assert (cluster.driver.majority_serves, cluster.driver.busy_polling) == (False, False)
+"""
+    options = ("--cluster-option=majority_serves=false", "--cluster-option=busy_polling=true")
+    run_tests(source, "--cluster-env=local", "--cluster-system=till.toml", *options).assert_outcomes(passed=1)
+
+
 def test_a_skip_and_a_warning_about_the_file_arrive_from_under_the_engine(engine, run_tests, pytester):
     system = pytester.path / "till.toml"
     system.write_text('failover_time = "9999h"\n' + system.read_text())
