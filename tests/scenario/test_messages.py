@@ -10,8 +10,6 @@ from pathlib import Path
 import pytest
 from tests import warm
 
-from seatrial.api import Driver
-from seatrial.harness.cluster.driver import message_format_of
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.link_filters import filters_lack, rules_of
 from seatrial.harness.drivers.registry import by_name
@@ -199,8 +197,3 @@ def test_a_bad_description_is_rejected(tmp_path, line, error):
 def test_an_environment_that_cannot_filter_names_one_that_can(tmp_path, lines, has_namespaces, has_engine, advice):
     driver = by_name(system(tmp_path, lines=lines), None, {})
     assert advice in filters_lack(driver, has_namespaces=has_namespaces, has_engine=has_engine)
-
-
-@pytest.mark.parametrize("own", ["json", lambda self: "json", property(lambda self: 1 / 0)])
-def test_a_driver_may_use_the_name_message_format_for_itself(own):
-    assert message_format_of(type("Older", (Driver,), {"message_format": own})()) is None

@@ -170,7 +170,7 @@ def find_moment(run: RunDirectory, at: str | None) -> Moment:
         return moment
     if story is not None and story.onset_ns is not None:
         return Moment(story.onset_ns, story.node, f", before the {story.signature.anomaly}")
-    for _, anomaly in summary.anomalies:  # Earlier releases stored no story.
+    for _, anomaly in summary.anomalies:  # A verdict may lack a story.
         if anomaly.ops:
             return _invocation(run, anomaly.ops[0])
         if anomaly.time_ns is not None:

@@ -181,9 +181,7 @@ def replay_command(directory: Path, *, allow_code: bool, json: bool, junit_file:
     if not recipe.trail or any(fault.mode not in MODES for fault in recipe.trail):
         raise BadTrial(f"{directory / RECIPE} must list at least one fault, each with a mode of {', '.join(MODES)}")
     subject = provenance.trusted(manifest, directory, recipe.subject, allow_code=allow_code)
-    if recipe.replays is None:  # Release 0.2.0 stated this only in the description.
-        text = (directory / "finding.txt").read_text(errors="replace") if (directory / "finding.txt").is_file() else ""
-        recipe = msgspec.structs.replace(recipe, replays=any(how in text for how in (LIVE, MODELLED, SECOND_TRIAL)))
+    recipe = _upgraded(recipe, directory)
 
     def run() -> dict[str, Any]:
         _require_support(subject)
@@ -322,3 +320,12 @@ def _progress_bar(*, quiet: bool) -> Iterator[Callable[[str, Sequence[PlannedExp
                 console.out(f"{text}: {len(outcomes)} of {len(entries)} experiments" if entries else text)
 
         yield show
+
+
+def _upgraded(recipe: Recipe, directory: Path) -> Recipe:
+    """Fill in whether a stored finding replays, which release 0.2.0 stated only in its description."""
+    if recipe.replays is not None:
+        return recipe
+    description = directory / "finding.txt"
+    text = description.read_text(errors="replace") if description.is_file() else ""
+    return msgspec.structs.replace(recipe, replays=any(how in text for how in (LIVE, MODELLED, SECOND_TRIAL)))

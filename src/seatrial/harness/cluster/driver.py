@@ -474,10 +474,6 @@ class Driver:
         return None
 
 
-def message_format_of(driver: Driver) -> MessageFormat | None:
-    return driver.message_format
-
-
 def driver_lacks(driver: Driver, need: str) -> str | None:
     """Return why a system lacks a capability, or None. This examines neither the environment nor the host."""
     if need == "companions" and all(companion.start == "once" for companion in driver.companions.values()):

@@ -13,7 +13,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from seatrial.harness.cluster.driver import message_format_of
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.projects import unreached_services
 from seatrial.harness.faults.messages import Messages
@@ -53,7 +52,7 @@ class PlannedFaults:
         of_nodes = [(by_name(choice.kind).name, "") for choice in self._choices]
         self._wanted = [*of_nodes, *of_programs]
         self.kinds = [*dict.fromkeys(kind for kind, _ in self._wanted)]
-        if Messages.name in self.kinds and message_format_of(cluster.driver):
+        if Messages.name in self.kinds and cluster.driver.message_format:
             raise ValueError("--faults messages requires the built-in server; start the filter with POST /faults")
         for planned in plan_for(trial, cluster.driver).faults if trial else ():
             for fault in planned.parts():
