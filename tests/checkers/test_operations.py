@@ -264,6 +264,18 @@ def test_a_log_of_other_rules_is_unknown_if_it_lacks_the_evidence_for_a_differen
     assert ("the stored run lacks the evidence" in verdict.reason) == (validity == "UNKNOWN")
 
 
+@pytest.mark.parametrize(
+    ("racing", "validity"), [([], "VALID"), ([Change("put", "n3", is_acknowledged=False)], "UNKNOWN")]
+)
+def test_a_log_of_other_rules_is_unknown_if_a_racing_change_kept_a_total_from_being_compared(racing, validity):
+    def check(at):
+        return [Survey(SurveyKind.CHECK, at, PATIENCE), reading("n1", at, [{"count": 1}], "list"), Surveyed()]
+
+    log = [*check(20), *racing, Faulted(1), *check(100)]
+    checker = checker_of(log, declared=WITH_LIST, policy="learned", has_cohort=True, is_alone=True)
+    assert checker.check(Evidence(history=History())).validity.name == validity
+
+
 def test_the_node_that_serves_an_object_may_change():
     assert not judged(survey(BROKEN, OLD), first=(OLD, BROKEN))[0]
     assert not judged(survey(REFUSED, OLD), first=(OLD, REFUSED))[0]

@@ -41,7 +41,6 @@ from seatrial.checkers.replays import ReplayedStep
 from seatrial.fault_traits import Trait
 from seatrial.history import OpType
 
-ENDLESS_S: Final = 600.0  # A request without a response for this long never ends. Only virtual time affords the wait.
 QUEUED_CHANGES: Final = "queued-changes"  # the name of a checker, and so the subject of its doubt
 FAILURES_MIN: Final = 3  # Fewer rejections in a row are usual for a change that needs another one first.
 POLICY: Final = "declared-with-headers"  # the name under which a run stores the rules that it has followed

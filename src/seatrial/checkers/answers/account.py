@@ -11,7 +11,7 @@ from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.proposals import for_mismatch
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, Mismatch
 from seatrial.checkers.counts import Count, CountKind
-from seatrial.checkers.problems import Omission, OmissionKind
+from seatrial.checkers.problems import Omission, OmissionKind, Signature
 from seatrial.fault_traits import Trait
 from seatrial.history import FaultEvent
 from seatrial.text.wording import plural
@@ -101,6 +101,8 @@ def _for_lack_of_evidence(comparison: Comparison, allowed: Collection[str]) -> I
     summaries = {one.signature: summary_of(one) for one in comparison.undecided()}
     for signature, key in comparison.twins.undecided().items():
         summaries.setdefault(signature, f"{key} differs from its twin ({signature.error})")
+    for read in comparison.pairs.listings.incomparable():  # No episode may have been free of racing changes.
+        summaries.setdefault(Signature(ANSWER_CHANGED, read), f"{read} may have changed in a fault")
     for signature, summary in summaries.items():
         if signature.anomaly not in allowed:
             yield f"not decided: {summary}, but the stored run lacks the evidence to confirm that; run its trial again"

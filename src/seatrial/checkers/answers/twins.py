@@ -52,6 +52,7 @@ class Twins:
     """
 
     def __init__(self, pairs: Pairs, is_excused: IsExcused) -> None:
+        self._settings = pairs.settings
         self._declared = pairs.settings.declared
         self._objects = pairs.objects
         self._queued = pairs.queued
@@ -136,13 +137,16 @@ class Twins:
         """Attach a new twin to its original, which thereby joins the experiment."""
         find = self.as_reference if entry.is_reference else self.as_original
         original = self.originals.get(entry.original) or find(entry.original)
-        assert original is not None
+        if original is None:  # A check has reported the object as lost, which the run's own rules had excused.
+            assert self._settings.may_lack_evidence
+            return
         self.originals[original.key] = original
         (original.partial_twins if entry.omitted else original.twins).append(self.timeline(entry.key))
 
     def add_retry(self, entry: Retried) -> None:
         """Note a further attempt. If it has succeeded, the refusals before it leave the object's state uncertain."""
-        original = self.originals[entry.key]
+        if (original := self.originals.get(entry.key)) is None:
+            return
         original.timeline.retried = entry
         refused = (one for one in original.later_responses if one.outcome is not ChangeOutcome.ACCEPTED)
         if not entry.error and any(self._excuses_refusal(original, one) for one in refused):

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from seatrial.checkers.answers.log import Repetition
-from seatrial.checkers.operations import ENDLESS_S, POLICY, OperationsRecord
+from seatrial.checkers.operations import POLICY, OperationsRecord
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
@@ -32,6 +32,7 @@ from seatrial.harness.workloads.base import Endpoint, Request, Workload
 from seatrial.history import FaultEvent, OpType
 
 PAUSE_S: Final = 0.1
+ENDLESS_S: Final = 600.0  # A request without a response for this long never ends. Only virtual time affords the wait.
 # One attempt may be lost although the cluster serves, for example while the shard of its key still elects a leader.
 ATTEMPTS_MIN: Final = 2
 OBJECTS_PER_TIMEOUT: Final = 40  # An operation such as a compaction takes longer with each object of a cohort.
