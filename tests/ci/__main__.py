@@ -31,9 +31,7 @@ def command_line() -> argparse.ArgumentParser:
     parser.add_argument("paths", nargs="*", metavar="PATH", help="run only the tests in these directories or files")
     cases = parser.add_mutually_exclusive_group()
     cases.add_argument("--seed", type=int, help="draw the costly tests with it (default: the hash of the files)")
-    cases.add_argument(
-        "--all-cases", action="store_true", help="run all costly tests with all their cases, which takes hours"
-    )
+    cases.add_argument("--all-cases", action="store_true", help="run all cases of all costly tests, which takes hours")
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--long", nargs="+", choices=names, default=[], help="run these long runs instead")
     mode.add_argument("--release", action="store_true", help="run every test function, and fail if a long run is due")
@@ -89,11 +87,9 @@ def run_steps(planned: list[Step], clock: CpuClock, deadline: float | None) -> N
 
 
 def steps_of_long_runs(settings: Settings) -> dict[str, list[Step]]:
-    table = long_runs.read_long_runs()
+    runs = [long_runs.read_long_runs()[name] for name in settings.long_runs]
     installation = [steps.prerequisite("make install"), steps.prerequisite(".ci/install all")]
-    return {
-        name: installation + steps.steps_of_long_run(table[name], LAST_RUN, settings) for name in settings.long_runs
-    }
+    return {run.name: installation + steps.steps_of_long_run(run, LAST_RUN, settings) for run in runs}
 
 
 def run_long(steps_by_name: dict[str, list[Step]], settings: Settings, clock: CpuClock) -> None:

@@ -194,6 +194,7 @@ def test_nested(request):
     def test_the_budget_goes_to_planted_bugs_stored_data_and_what_changed_since_the_last_pass(self, project):
         project.add_costly_tests("tests/harness/planted", "tests/released", "tests/changed", "tests/other")
         project.write("tests/ci/long_runs.toml", LONG_RUNS + "is_isolated = true")
+        project.write("tests/test_a.py", "def test_quick(): pass")
         project.commit()
         project.run(status=0)
         assert project.functions_that_ran()["rare_quick"] == 1
@@ -233,9 +234,8 @@ def test_nested(request):
         assert "test_rare_long" in project.tests_that_ran()
 
         subprocess.run([sys.executable, "-m", "tests.ci.costs"], cwd=project.root, check=True)
-        assert list(json.loads((project.root / "tests/ci/costs.json").read_text())) == [
-            "tests/test_rare.py::test_rare_long"
-        ]
+        costs = json.loads((project.root / "tests/ci/costs.json").read_text())
+        assert list(costs) == ["tests/test_rare.py::test_rare_long"]
 
     def test_a_skip_fails_unless_it_is_declared_for_this_host(self, project):
         project.write("tests/test_a.py", HEADER + 'def test_declared(): pytest.skip("needs a tape drive")')
