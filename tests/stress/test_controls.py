@@ -17,7 +17,7 @@ def test_a_variation_that_works_far_more_than_the_failing_run_is_abandoned(proje
     case = Case(name="test", invocation=Invocation(arguments=("./test",), directory=str(project.root), environment={}))
     runner = Runner(case, Rules(), threading.Event(), limit_s=600)
     track = Track(case, runner, Planner(1), main_phase=Phase.ORDER, window=1)
-    drawn = track.begin(Phase.ORDER)
+    drawn = track.begin()
     (suspect,) = track.add(drawn, runner.run(drawn.schedule))
     inquiry = Inquiry(ProgramTracks([track]), track, suspect)
     assert controls.look_again(inquiry, Schedule(2))

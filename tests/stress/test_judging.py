@@ -26,21 +26,21 @@ from seatrial.stress.result import State, Symptom
 ALIKE, OTHERWISE, PASSED = (ControlResult(seen) for seen in (Seen.FAILED_ALIKE, Seen.FAILED_OTHERWISE, Seen.PASSED))
 NOT_RUN = {obstacle: ControlResult(Seen.NOT_RUN, obstacle) for obstacle in Obstacle}
 RESULTS = [ALIKE, OTHERWISE, PASSED, *NOT_RUN.values()]
-RACE = FailureEvidence(identity=Identity("get", "a.go:9"), needs_holds=True, without_holds=PASSED)
-CONSTANT = replace(RACE, needs_holds=False, without_holds=ALIKE, without_engine=ALIKE)
-DELAYED = replace(RACE, needs_delay=True, is_of_later_phase=True)
+RACE = FailureEvidence(identity=Identity("get", "a.go:9"), without_holds=PASSED)
+CONSTANT = replace(RACE, without_holds=ALIKE, without_engine=ALIKE)
+DELAYED = replace(RACE, needs_delay=True)
 ONLY_ALONE = replace(CONSTANT, with_neighbours=PASSED)
 DOUBTED = replace(CONSTANT, contacts=("db:5432",))
 
 
-def judged(alone=(), whole=(), *, counts_delays=False, whole_schedules=1, whole_obstacles=(), **changes):
+def judged(alone=(), whole=(), *, whole_schedules=1, whole_obstacles=(), **changes):
     """Judge a program with the test `get`, which has the given failures, and with a test that passes."""
     cases = (
         CaseEvidence(**{"name": "get", "schedules": 5, "failures": tuple(alone)} | changes),
         CaseEvidence(name="put", schedules=5),
     )
     together = CaseEvidence(name="whole", schedules=whole_schedules, failures=tuple(whole), obstacles=whole_obstacles)
-    return judge(ProgramEvidence(cases, together), counts_delays=counts_delays)
+    return judge(ProgramEvidence(cases, together))
 
 
 def verdict(*arguments, **options):
@@ -53,7 +53,7 @@ def standings(program):
 
 def every_failure():
     circumstances = [{}, {"refused": ("io_uring",)}, {"contacts": ("db:5432",)}, {"denials": ("a rename",)}]
-    needs = [{"needs_holds": False}, {}, {"needs_delay": True}]
+    needs = [{}, {"needs_delay": True}]
     controls = itertools.product([ALIKE, OTHERWISE, PASSED, NOT_YET_RUN], RESULTS, [None, *RESULTS])
     for (unheld, native, neighbours), circumstance, need in itertools.product(controls, circumstances, needs):
         controls = {"without_holds": unheld, "without_engine": native, "with_neighbours": neighbours}
@@ -65,22 +65,20 @@ def test_invalid_needs_a_pass_under_the_engine_or_a_failure_of_the_plain_command
     for failure in every_failure():
         plain_command = failure.with_neighbours or failure.without_engine
         is_the_tests_own = failure.without_holds == PASSED or plain_command.has_failed
-        assert is_the_tests_own or verdict([failure], counts_delays=True) != "INVALID", failure
+        assert is_the_tests_own or verdict([failure]) != "INVALID", failure
 
 
 @pytest.mark.slow
-def test_a_failure_is_valid_only_if_it_needs_a_delay_or_passes_with_its_neighbours():
+def test_a_failure_is_valid_only_if_it_passes_with_its_neighbours():
     for failure in every_failure():
         if verdict([failure]) == "VALID":
-            assert failure.needs_delay or (failure.with_neighbours == PASSED and failure.without_holds != PASSED)
+            assert failure.with_neighbours == PASSED and failure.without_holds != PASSED
 
 
 @pytest.mark.slow
-def test_a_later_phase_never_causes_unknown_and_counts_only_what_also_occurs_natively():
+def test_a_failure_beside_neighbours_is_never_valid():
     for failure in every_failure():
-        assert verdict([replace(failure, is_of_later_phase=True)]) != "UNKNOWN", failure
-        beside_neighbours = verdict(whole=[replace(failure, with_neighbours=None)])
-        assert beside_neighbours == "VALID" or (beside_neighbours == "INVALID" and failure.without_engine.has_failed)
+        assert verdict(whole=[replace(failure, with_neighbours=None)]) != "VALID", failure
 
 
 @pytest.mark.slow
@@ -112,11 +110,10 @@ def test_every_doubt_has_a_sentence_and_a_native_failure_is_claimed_only_if_it_w
         (replace(CONSTANT, with_neighbours=NOT_YET_RUN), Cause.NEIGHBOURS_NOT_TRIED),
         (replace(CONSTANT, with_neighbours=NOT_RUN[Obstacle.NOT_REACHED]), Cause.NEIGHBOURS_DID_NOT_REACH_IT),
         (ONLY_ALONE, Standing.ONLY_ALONE),
-        (DELAYED, Standing.CONDITIONAL),
-        (replace(DELAYED, without_engine=OTHERWISE), Standing.CONDITIONAL),
-        (replace(DELAYED, without_engine=ALIKE), Standing.COUNTS),
-        (replace(DELAYED, without_engine=ALIKE, with_neighbours=PASSED), Standing.CONDITIONAL),
-        (replace(DELAYED, without_engine=ALIKE, with_neighbours=ALIKE), Standing.COUNTS),
+        (DELAYED, Standing.COUNTS),
+        (replace(RACE, is_of_subtest=True), Standing.COUNTS),
+        (replace(CONSTANT, is_of_subtest=True), Standing.ONLY_ALONE),
+        (replace(RACE, is_of_subtest=True, without_holds=NOT_YET_RUN), Cause.ENGINE_NOT_RULED_OUT),
     ],
 )
 def test_the_standing_of_a_failure_of_one_test(failure, expected):
@@ -124,16 +121,14 @@ def test_the_standing_of_a_failure_of_one_test(failure, expected):
     assert (one.doubt.cause if one.standing is Standing.DOUBTED else one.standing) is expected
 
 
-def test_a_delay_counts_if_the_user_has_asked_for_it():
-    assert (verdict([DELAYED]), verdict([DELAYED], counts_delays=True)) == ("VALID", "INVALID")
-    assert verdict([ONLY_ALONE], [DELAYED], counts_delays=True) == "INVALID"
+def test_a_subtest_that_needs_the_others_changes_nothing_about_its_test():
+    dependent = replace(CONSTANT, is_of_subtest=True)
+    assert (verdict([dependent], whole_schedules=0), verdict([dependent, DOUBTED])) == ("VALID", "UNKNOWN")
 
 
 def test_of_two_failures_with_one_identity_the_one_that_needs_less_remains():
     assert standings(judged([DELAYED, RACE])) == [Standing.REPEATED, Standing.COUNTS]
-    assert standings(judged([DELAYED, RACE], counts_delays=True)) == [Standing.REPEATED, Standing.COUNTS]
-    counting = replace(DELAYED, without_engine=ALIKE)
-    assert standings(judged([DOUBTED, counting])) == [Standing.REPEATED, Standing.COUNTS]
+    assert standings(judged([DOUBTED, DELAYED])) == [Standing.REPEATED, Standing.COUNTS]
     elsewhere = replace(RACE, identity=Identity("get", "a.go:12"))
     assert standings(judged([RACE, elsewhere])) == [Standing.COUNTS, Standing.COUNTS]
 
@@ -141,9 +136,8 @@ def test_of_two_failures_with_one_identity_the_one_that_needs_less_remains():
 @pytest.mark.parametrize(
     ("alone", "whole", "expected"),
     [
-        ([], RACE, Standing.CONDITIONAL),
-        ([], replace(RACE, without_engine=ALIKE), Standing.COUNTS),
-        ([], replace(RACE, without_engine=OTHERWISE), Standing.CONDITIONAL),
+        ([], RACE, Standing.COUNTS),
+        ([], replace(RACE, without_engine=PASSED), Standing.COUNTS),
         ([], replace(CONSTANT, without_engine=OTHERWISE), Standing.COUNTS),
         ([], replace(CONSTANT, without_engine=PASSED), Standing.DOUBTED),
         ([], DOUBTED, Standing.COUNTS),
@@ -154,7 +148,7 @@ def test_of_two_failures_with_one_identity_the_one_that_needs_less_remains():
         ([RACE], replace(CONSTANT, identity=Identity("put", "a.go:9")), Standing.COUNTS),
         ([RACE], replace(CONSTANT, identity=Identity("get", "b.go:1")), Standing.COUNTS),
         ([DELAYED], RACE, Standing.REPEATED),
-        ([DELAYED], CONSTANT, Standing.COUNTS),
+        ([DOUBTED], RACE, Standing.COUNTS),
     ],
 )
 def test_the_standing_of_a_failure_of_a_whole_program(alone, whole, expected):
@@ -166,6 +160,7 @@ def test_a_failure_of_the_whole_program_fails_its_test_or_else_the_program():
     unnamed = [replace(CONSTANT, identity=Identity("", "leak"))]
     assert [case.state for case in judged(whole=unnamed).cases] == [State.PASSED, State.PASSED]
     assert verdict(whole=unnamed) == "INVALID"
+    assert verdict(whole=[replace(unnamed[0], without_engine=PASSED)]) == "UNKNOWN"
 
 
 def test_a_test_that_needs_its_neighbours_must_have_been_tested_with_them():
@@ -192,12 +187,12 @@ def test_a_test_that_skips_itself_alone_is_judged_in_its_whole_program():
 
 
 def test_a_case_that_was_not_tested_is_never_a_pass():
-    assert verdict() == "VALID"
+    assert (verdict(), verdict(lacks_holds=True)) == ("VALID", "UNKNOWN")
     assert verdict(schedules=0) == verdict(obstacles=(Doubt(Cause.CACHED_RESULT),)) == "UNKNOWN"
     assert verdict([RACE], obstacles=(Doubt(Cause.ENGINE_LIMIT),)) == "INVALID"
     assert verdict_on([judged()], ended_early=True) == "UNKNOWN"
     assert verdict_on([judged([RACE])], ended_early=True) == "INVALID"
-    skipped = judge(ProgramEvidence((CaseEvidence(name="get", ran_no_test=True),)), counts_delays=False)
+    skipped = judge(ProgramEvidence((CaseEvidence(name="get", ran_no_test=True),)))
     assert skipped.cases[0].state is State.SKIPPED
     assert (verdict_on([skipped], ended_early=False), verdict_on([], ended_early=False)) == ("UNKNOWN", "UNKNOWN")
     assert verdict_on([skipped, judged()], ended_early=False) == "VALID"

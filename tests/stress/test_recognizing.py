@@ -1,23 +1,31 @@
 """Recognizes a stored failure in the output of a later build."""
 
+import tempfile
+from dataclasses import replace
+from pathlib import Path
+
 import pytest
 from msgspec import structs
 
+from seatrial.stress.directories import FINDING
+from seatrial.stress.failures import as_failure_of
 from seatrial.stress.go_output import started_tests
 from seatrial.stress.reading import read
 from seatrial.stress.recognizing import Watch
 from seatrial.stress.result import Finding, Need, Place
 from seatrial.stress.runs import Rules
-from seatrial.stress.storing import Recipe
+from seatrial.stress.storing import FindingFile, Recipe, StoredFailure
+from seatrial.text.surrogates import encode_json
 
 GO_STARTED = "=== RUN   TestA\n=== RUN   TestA/one\n=== RUN   TestA/two\n"
 GO_PANIC = f"{GO_STARTED}panic: lost\n\ngoroutine 9 [running]:\nexample.test/a.f()\n\t/a/a.go:3 +0x1\n"
 PYTEST_FAILED = "____ TestA.test_b[x y] ____\nE   assert 0\n\na.py:9: AssertionError\n1 failed, 1 passed in 0.1s\n"
 
 
-def watch_for(output, directory, *, source="", is_old=False):
+def watch_for(output, directory, *, source="", is_old=False, one_test="", **changes):
     reading = read(output, 1, directory)
     (failure,) = reading.failures
+    failure = as_failure_of(one_test, failure) if one_test else failure
     finding = Finding(
         number=1,
         test=failure.test or "program",
@@ -28,15 +36,21 @@ def watch_for(output, directory, *, source="", is_old=False):
         schedules=9,
         needs=Need.ORDER,
         output=output,
+        test_file=failure.test_file,
         subtest=failure.subtest,
         place=failure.location,
         source=source,
     )
     recipe = Recipe(arguments=(), directory="", together=False, slow=False, rules=Rules(), case="program")
-    recipe = structs.replace(recipe, tests=reading.ran or 1)
+    recipe = structs.replace(recipe, tests=reading.ran or 1, case=one_test or "program", is_one_test=bool(one_test))
     if is_old:
-        return Watch(structs.replace(finding, subtest="", place=Place()), recipe, directory)
-    return Watch(finding, structs.replace(recipe, skipped=0, started=tuple(started_tests(output))), directory)
+        with tempfile.TemporaryDirectory() as stored:
+            finding = structs.replace(finding, test_file="", subtest="", place=Place())
+            Path(stored, FINDING).write_bytes(encode_json(FindingFile(format=1, finding=finding, recipe=recipe)))
+            opened = StoredFailure.open(Path(stored))
+        return Watch(opened.finding, opened.recipe, directory)
+    recipe = structs.replace(recipe, skipped=0, started=tuple(started_tests(output)), **changes)
+    return Watch(finding, recipe, directory)
 
 
 def go_results(**subtests):
@@ -69,6 +83,49 @@ def test_a_subtest_that_may_have_run_beside_it_must_not_be_skipped_either():
 )
 def test_a_test_of_pytest_must_pass_by_name_or_else_by_the_counts(output, has_passed):
     assert watch_for(PYTEST_FAILED, ".").count(read(output, 0, ".")) is has_passed
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+@pytest.mark.parametrize(
+    ("failed", "passed"),
+    [
+        (PYTEST_FAILED, "PASSED {}.py::TestA::test_b[x y]\n2 passed in 0.1s\n"),
+        (
+            PYTEST_FAILED.replace("a.py", "helper.py") + "FAILED a.py::TestA::test_b[x y] - assert [0]\n",
+            "PASSED {}.py::TestA::test_b[x y]\n2 passed in 0.1s\n",
+        ),
+        (f"{'=' * 70}\nFAIL: test_b (a.A.test_b)\nlost\n", "test_b ({}.A.test_b) ... a log line\nok\n"),
+    ],
+    ids=["pytest", "pytest-summary", "unittest"],
+)
+def test_a_test_of_the_same_name_in_another_file_does_not_stand_in(failed, passed, is_old):
+    watch = watch_for(failed, ".", is_old=is_old)
+    assert [watch.count(read(passed.format(file), 0, ".")) for file in ("a", "other")] == [True, False]
+
+
+def test_a_test_of_the_same_name_in_another_package_does_not_stand_in():
+    watch = watch_for("=== RUN   TestA\n--- FAIL: TestA (0.00s)\n", ".", namesakes=2)
+    package = "=== RUN   TestA\n--- PASS: TestA (0.00s)\n"
+    assert [watch.count(read(package * count, 0, ".")) for count in (2, 1)] == [True, False]
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+@pytest.mark.parametrize("prefix", ["", "1: "], ids=["directly", "through-ctest"])
+def test_the_test_inside_a_test_of_ctest_must_pass(prefix, is_old):
+    def passing(*names):
+        lines = [f"{prefix}[ RUN      ] {name}\n{prefix}[       OK ] {name} (0 ms)\n" for name in names]
+        reading = read("Test project /b\n" * bool(prefix) + "".join(lines), 0, ".")
+        return replace(reading, passed=reading.passed | {"unit"})
+
+    failed = "[ RUN      ] A.Two\na.cc:8: Failure\nlost\n[  FAILED  ] A.Two (0 ms)\n"
+    watch = watch_for(failed, ".", one_test="unit", is_old=is_old)
+    assert [watch.count(passing("A.One", name)) for name in ("A.Two", "A.Three")] == [True, False]
+
+
+def test_a_test_of_ctest_that_names_no_inner_test_must_run_as_many():
+    watch = watch_for("a.cc:8: check failed\n[doctest] test cases: 2 | 1 passed\n", ".", one_test="unit")
+    readings = [read(f"[doctest] test cases: {count} | \n", 0, ".") for count in (2, 1)]
+    assert [watch.count(replace(reading, passed=frozenset({"unit"}))) for reading in readings] == [True, False]
 
 
 def test_a_line_is_recognized_after_it_has_moved(tmp_path):

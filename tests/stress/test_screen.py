@@ -59,10 +59,10 @@ def test_the_summary_fits_one_screen(failing, text):
     assert summary.splitlines()[-1].startswith("INVALID")
 
 
-def with_conditional(result, count):
+def with_delays(result, count):
     """Add failures that need a delay, and everything else that a summary can say."""
     template = result_with(1).findings[0]
-    conditional = tuple(
+    delayed = tuple(
         structs.replace(
             template,
             number=len(result.findings) + number,
@@ -70,48 +70,45 @@ def with_conditional(result, count):
             needs=Need.DELAY,
             holds=(ShownHold(place=Place("/a/store.go", 88, "put"), delay_ms=3 * number),),
             stuck=(),
-            is_conditional=True,
         )
         for number in range(1, count + 1)
     )
     cases = (
-        *(case for case in result.cases if result.findings or case.state is not State.UNKNOWN),
-        CaseResult(name="TestBig", group="raft", state=State.PASSED, schedules=1, is_concurrent=True, is_costly=True),
+        *result.cases,
+        CaseResult(name="TestBig", group="raft", state=State.PASSED, schedules=1, is_costly=True, subtests=20),
         CaseResult(name="TestGet", group="raft", state=State.PASSED, schedules=9, needs_neighbours=True),
     )
     return structs.replace(
         result,
-        validity="INVALID" if result.findings else "VALID",
-        conditional=conditional,
+        max_delay_ms=100,
+        findings=result.findings + delayed,
         cases=cases,
         omitted_phases=(Phase.TOGETHER,),
         notes=("a note " * 30,) * 5,
+        least_schedules=1,
         sufficient_time_limit_s=100,
     )
 
 
 @pytest.mark.parametrize("failing", [0, 1, 50])
-@pytest.mark.parametrize("conditional", [1, 40])
-def test_conditional_failures_and_remarks_fit_the_screen_too(failing, conditional):
-    summary = format_summary(with_conditional(result_with(failing), conditional))
+@pytest.mark.parametrize("delayed", [1, 40])
+def test_failures_with_delays_and_remarks_fit_the_screen_too(failing, delayed):
+    summary = format_summary(with_delays(result_with(failing), delayed))
+    *lines, verdict = summary.splitlines()
     assert rows_of([summary]) < 24
-    assert "only with --slow" in summary
-    assert "--time-limit 2m" in summary
-    assert summary.splitlines()[-1].endswith("1 concurrent test got no hold")
+    assert "--max-delay" in "".join(lines)
+    assert "at least 1 schedule; --runs 8 would need about 2m" in " ".join(summary.split())
+    assert verdict.endswith("--max-delay 100ms")
 
 
-def test_the_passed_tests_admit_their_conditional_failures():
-    case = CaseResult(name="TestSleep1", group="raft", state=State.PASSED, schedules=9, findings=(1,))
-    summary = format_summary(structs.replace(with_conditional(result_with(0), 1), cases=(case,)))
-    assert "1 test, in 9 schedules, apart from 1 failure above" in summary
-
-
-def test_a_conditional_failure_is_listed_with_its_delay_and_is_no_failure_in_junit():
-    result = with_conditional(result_with(0), 3)
-    summary = format_summary(result)
-    marks = ["TestSleep1 failed", "for 3 ms at store.go:88", "TestSleep2 fails with a delay of 6 ms", "TestSleep3"]
-    assert sorted(marks, key=summary.index) == marks
-    assert ElementTree.fromstring(format_junit(result)).get("failures") == "0"
+def test_a_doubted_failure_has_its_replay_and_its_output_and_is_an_error_in_junit():
+    doubted = structs.replace(result_with(1).findings[0], doubt="it passes without the engine")
+    case = CaseResult(name=doubted.test, group="raft", state=State.UNKNOWN, reason=doubted.doubt, doubted=(1,))
+    result = StressResult(validity="UNKNOWN", command=("go",), seed=1, doubted=(doubted,), cases=(case,))
+    suite = ElementTree.fromstring(format_junit(result))
+    assert "seatrial run found/1" in format_summary(result)
+    assert "seatrial run found/1" in suite.find("*/error").text
+    assert (suite.get("failures"), suite.find("*/system-out").text) == ("0", "two leaders")
 
 
 def test_a_hold_has_its_callers():

@@ -124,12 +124,70 @@ def test_the_stored_program_has_the_files_that_only_a_passing_run_opens(project)
 
 
 @pytest.mark.full
-def test_a_fix_that_only_sleeps_much_longer_is_reported_with_both_delays(project):
-    project.compile(DEADLINE)
-    project.stress("./test", runs=60, options=["-x", "--slow", "--out=found"])
-    project.compile(DEADLINE.replace("usleep(5000)", "usleep(1500000)"))
-    (verified,) = project.result("verify", "found")["findings"]
-    assert re.search(r"needs a delay of 1\.\d s now, and needed \d\.?\d? ms before", verified["evidence"])
+def test_a_failure_with_a_delay_counts_within_the_bound_which_verify_keeps_and_states(project):
+    project.compile(DEADLINE.replace("5000", "20000"))
+    assert project.stress("./test", runs=12)["validity"] == "VALID"
+    result = project.result("stress", "-x", "--seed=1", "--jobs=1", "--out=found", "--", "./test")
+    (finding,) = result["findings"]
+    assert (result["max_delay_ms"], finding["needs"]) == (100, "delay")
+    assert 18 <= sum(hold["delay_ms"] for hold in finding["holds"]) <= 26
+    assert project.result("run", "found/1")["is_exact"]
+    project.compile(DEADLINE.replace("5000", "110000"))
+    assert project.stress("./test", runs=30, options=["--max-delay=100ms"])["validity"] == "VALID"
+    last_line = project.seatrial("verify", "found/1").stdout.splitlines()[-1]
+    assert last_line == "FIXED       1 of 1 failure fixed, with delays of up to 100 ms"
+
+
+@pytest.mark.full
+def test_verify_keeps_the_variables_of_the_command_and_cannot_tell_under_others(project):
+    script = ("sh", "-c", '[ "$WORKERS" != 2 ]')
+    project.stress("env", "WORKERS=2", *script, runs=1, options=["--out=typed"])
+    for private in project.root.glob("typed/1/*environment.json"):
+        private.unlink()
+    assert project.result("verify", "typed/1", WORKERS="1")["answer"] == "still fails"
+    project.stress(*script, runs=1, options=["--out=inherited"], WORKERS="2")
+    assert project.result("verify", "inherited/1")["answer"] == "still fails"
+    (verified,) = project.result("verify", "inherited/1", WORKERS="1")["findings"]
+    assert (verified["answer"], "today's values of WORKERS" in verified["evidence"]) == ("cannot tell", True)
+
+
+def test_verify_answers_even_if_it_cannot_store_the_failure(project):
+    project.stress("false", runs=1, options=["--out=found"])
+    project.write("runs", "")
+    assert project.result("verify", "found/1")["answer"] == "still fails"
+
+
+def test_a_cache_that_is_not_writable_names_its_variable(project):
+    project.write("file", "")
+    assert "set XDG_CACHE_HOME" in project.stress("true", XDG_CACHE_HOME=str(project.root / "file"))["reason"]
+
+
+@pytest.mark.full
+def test_only_the_start_and_the_end_of_a_long_output_are_kept(project):
+    def printing(end):
+        return "sh", "-c", f"echo start; yes {'x' * 999} | head -c 20000000; echo; {end}"
+
+    assert project.stress(*printing("echo end"), runs=1)["cases"][0]["last_line"] == "end"
+    assert "printed over 16 MiB" in project.stress(*printing("true"), runs=1, options=["--fail-on=lost"])["reason"]
+
+
+@pytest.mark.full
+def test_no_variable_is_in_the_temporary_directory_while_the_command_runs(project, tmp_path):
+    project.compile(TWO_BUGS, "-DSECOND=1")
+    (temporary := tmp_path / "temporary").mkdir()
+    command = [sys.executable, "-m", "seatrial", "stress", "--time-limit=10m", "--jobs=1", "--", "./test"]
+    variables = os.environ | {"TMPDIR": str(temporary), "TOKEN": "s3cr3t-value"}
+    with subprocess.Popen(command, cwd=project.root, env=variables, stderr=subprocess.DEVNULL) as process:
+        try:
+            deadline_s = time.monotonic() + 300
+            while not list(temporary.glob("*/failure-1/output.txt")):
+                assert time.monotonic() < deadline_s
+                time.sleep(0.05)
+        finally:
+            process.kill()
+    files = [path for path in temporary.glob("seatrial-stress-*/**/*") if path.is_file()]
+    assert files
+    assert not [path for path in files if b"s3cr3t-value" in path.read_bytes()]
 
 
 def line_of(finding):
@@ -221,15 +279,6 @@ def test_a_failure_that_cannot_be_stored_is_still_reported(project):
 
 
 @pytest.mark.full
-def test_only_slow_lets_a_deadline_pass_and_it_names_the_delay(project):
-    project.compile(DEADLINE)
-    assert project.stress("./test", runs=30)["validity"] == "VALID"
-    (finding,) = project.stress("./test", runs=200, options=["-x", "--slow"])["findings"]
-    assert finding["needs"] == "delay"
-    assert 4 <= sum(hold["delay_ms"] for hold in finding["holds"]) <= 7
-
-
-@pytest.mark.full
 def test_a_fix_that_only_raises_the_delay_is_reported_with_both_figures(project):
     project.compile(DEADLINE)
     project.stress("./test", runs=200, options=["-x", "--slow", "--out=found"])
@@ -276,6 +325,8 @@ def test_a_test_that_fails_only_under_the_engine_is_unknown(project):
     result = project.stress("./test", runs=1)
     assert (result["validity"], result["findings"]) == ("UNKNOWN", [])
     assert "it passes without the engine" in result["reason"]
+    replayed = project.result("run", result["doubted"][0]["directory"])
+    assert (replayed["validity"], replayed["is_exact"]) == ("UNKNOWN", True)
 
 
 @pytest.mark.skipif(not shutil.which("bash"), reason="bash is not installed")
@@ -318,7 +369,7 @@ def test_a_run_in_which_all_tests_were_skipped_is_unknown(project):
 def test_a_test_without_a_schedule_is_unknown(project):
     result = project.result("stress", "--time-limit=0.001ms", "--", "true")
     assert result["validity"] == "UNKNOWN"
-    assert "raise --time-limit" in result["reason"]
+    assert "raise or omit --time-limit" in result["reason"]
 
 
 def test_a_runner_passes_on_one_runs_output_and_a_constant_status(project):
@@ -347,6 +398,8 @@ def test_ctrl_c_gives_a_summary(project):
     [
         ([], 64, "give the command"),
         (["--runs=0", "true"], 64, "--runs must be greater than 0"),
+        (["--slow", "--max-delay=0", "true"], 64, "--slow needs delays"),
+        (["--max-delay=100", "true"], 64, "write a unit"),
         (["--fail-on=(", "true"], 64, "is not a regular expression"),
         (["--fail-on=x*", "true"], 64, "matches empty output"),
         (["--junit=missing/j.xml", "true"], 64, "--junit"),

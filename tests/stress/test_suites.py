@@ -1,8 +1,8 @@
 import pytest
 
-from seatrial.stress.suites import ctest_tests, go_tests
+from seatrial.stress.suites import ctest_tests, go_subtests, go_tests
 from seatrial.stress.suites.discovery import Kind, command_here, is_for_a_test_tool, kind_of
-from seatrial.stress.suites.model import Invocation
+from seatrial.stress.suites.model import Case, Invocation
 
 
 def invocation(line, **environment):
@@ -48,6 +48,17 @@ def test_the_kind_of_a_command(line, environment, kind, is_runner):
 )
 def test_a_pattern_is_split_as_go_splits_it(pattern, alternatives):
     assert go_tests.alternatives_of(pattern) == alternatives
+
+
+def test_only_a_test_with_many_subtests_is_split_and_the_users_filter_remains():
+    def patterns(selection, names):
+        case = Case(name="TestA", invocation=invocation(f"a.test -test.paniconexit0 {selection}"), is_one_test=True)
+        return [go_tests.flag_of(one.invocation, "run") for one in go_subtests.subtests_of(case, names)]
+
+    names = ["TestA", "TestA/a|b#01", "TestA/with/slash", "TestA/group", *(f"TestA/group/{n}" for n in range(5))]
+    assert patterns("-test.run=^TestA$", names) == [r"^TestA$/^a\|b\#01$", "^TestA$/^with$/^slash$", "^TestA$/^group$"]
+    assert patterns("-test.run=^TestA$/./[0-4]", names)[-1] == "^TestA$/^group$/[0-4]"
+    assert patterns("-test.run=^TestA$", names[:-1]) == patterns("-test.run=^TestA$/a|^TestA$/g", names) == []
 
 
 def test_only_gos_own_exec_flag_is_removed():

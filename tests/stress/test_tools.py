@@ -69,6 +69,34 @@ func TestGet(t *testing.T) {
 	}
 }
 """
+# The race is in code that all subtests share, and only the last one can see it. Another one needs the first.
+GO_SUBTESTS = """import ("fmt"; "sync")
+
+var lock sync.Mutex
+
+func finishes() bool {
+	isFinished, done := false, make(chan struct{})
+	go func() {
+		close(done)
+		lock.Lock()
+		isFinished = true
+		lock.Unlock()
+	}()
+	<-done
+	lock.Lock()
+	defer lock.Unlock()
+	return isFinished
+}
+
+func TestJob(t *testing.T) {
+	started := 0
+	for i := 0; i < 6; i++ {
+		t.Run(fmt.Sprint("ends ", i), func(t *testing.T) { started++; finishes() })
+	}
+	t.Run("counts", func(t *testing.T) { if started == 0 { t.Fatal("none") } })
+	t.Run("state (last)", func(t *testing.T) { if !finishes() && started == 0 { t.Fatal("unfinished") } })
+}
+"""
 RUST_LIBRARY = """/// ```
 /// assert!(false);
 /// ```
@@ -177,6 +205,24 @@ def test_a_subtest_that_always_fails_hides_no_flaky_one(go):
     assert [(one["subtest"], one["needs"]) for one in findings] == [("TestA/b", "order"), ("TestA/a", "nothing")]
 
 
+def test_the_subtests_of_a_large_go_test_take_turns_and_are_verified_alone(go):
+    go.write("quorum_test.go", GO_HEADER + GO_SUBTESTS)
+    (finding,) = go.stress("go", "test", runs=40, options=["-x", "--out=found"])["findings"]
+    assert (finding["test"], finding["subtest"]) == ("TestJob", "TestJob/state_(last)")
+    assert go.result("verify", "found/1")["answer"] == "still fails"
+    go.write("quorum_test.go", GO_HEADER + GO_SUBTESTS.replace("close(done)", "defer close(done)"))
+    result = go.stress("go", "test", runs=2)
+    assert (result["validity"], result["cases"][0]["subtests"]) == ("VALID", 8)
+
+
+def test_a_go_test_that_fails_only_beside_another_counts_unless_the_command_keeps_them_apart(go):
+    meets = 't.Parallel(); n := inside.Add(1); time.Sleep(time.Second); inside.Add(-1); if n > 1 { t.Fatal("met") }'
+    tests = "".join(f"func Test{name}(t *testing.T) {{ {meets} }}\n" for name in "AB")
+    go.write("quorum_test.go", f'{GO_HEADER}import ("sync/atomic"; "time")\nvar inside atomic.Int32\n{tests}')
+    assert go.stress("go", "test", "-parallel=2", runs=1, options=["-x"])["findings"][0]["with_neighbours"]
+    assert go.stress("go", "test", "-parallel=1", runs=1)["validity"] == "VALID"
+
+
 def test_below_go_test(go):
     done = run(go, "go", "test", "-cover", "-exec", shlex.join(RUNNER), ".")
     assert (done.returncode, "coverage: 100.0% of statements" in done.stdout) == (0, True), done
@@ -207,6 +253,17 @@ def test_a_rust_deadlock_is_confirmed_natively_at_once(cargo):
     result = cargo.stress("cargo", "test", "--lib", "--", "--test-threads", "4", runs=1)
     assert result["cases"][0]["virtual_s"] < 1
     assert result["findings"][0]["notes"] == ["it also fails without the engine (alone, in the sandbox)"]
+
+
+def test_a_rust_test_of_the_same_name_in_another_target_does_not_stand_in(cargo):
+    cargo.write("tests/a.rs", "#[test]\nfn same() {}\n")
+    cargo.write("tests/b.rs", "#[test]\nfn same() { panic!() }\n")
+    cargo.stress("cargo", "test", "--test=a", "--test=b", runs=1, options=["-x", "--out=found"])
+    assert cargo.result("verify", "found/1")["answer"] == "still fails"
+    cargo.write("tests/b.rs", "")
+    assert (
+        "no longer has a test of this name in quorum/b" in cargo.result("verify", "found/1")["findings"][0]["evidence"]
+    )
 
 
 def test_below_cargo(cargo):

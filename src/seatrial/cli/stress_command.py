@@ -17,13 +17,14 @@ from typing import Any, Final
 
 import msgspec
 
+from seatrial.cache import cache_directory
 from seatrial.engine.availability import unavailable
+from seatrial.engine.blocks.cache import table_directory
 from seatrial.errors import CannotRunHere
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain, print_error
 from seatrial.harness.trial.settings.output_directory import new_output
 from seatrial.harness.trial.settings.table import BadTrial
 from seatrial.output_files import obstacle_to_output, write_output
-from seatrial.stress.phases import OVERTIME_SHARE
 from seatrial.stress.present.junit import format_junit
 from seatrial.stress.present.runner_output import print_for_tool, status_for_tool
 from seatrial.stress.present.screen import format_summary
@@ -69,8 +70,7 @@ def stress_command(arguments: Sequence[str], settings: Settings, outputs: Output
     if outputs.runner and discovery.only_lists(command):
         return _become(command)
     if go_tests.is_started_by_go(arguments) and (timeout_s := go_tests.timeout_of(command)):
-        longest_limit_s = (timeout_s + GO_GRACE_S) / (1 + OVERTIME_SHARE)
-        settings = replace(settings, time_limit_s=min(settings.time_limit_s, longest_limit_s))
+        settings = replace(settings, time_limit_s=min(settings.time_limit_s, timeout_s + GO_GRACE_S))
     with ExitStack() as stack:
         # A tool starts its runner for many programs, so each of them gets its own directory below --out.
         root = stack.enter_context(new_output(outputs.out, Path())) if outputs.out and not outputs.runner else None
@@ -80,13 +80,13 @@ def stress_command(arguments: Sequence[str], settings: Settings, outputs: Output
         store = store_for(discovery.rebuilding(command), settings, scratch)
         settings = replace(settings, keeps_output=outputs.runner)
         result, programs = _stress(command, settings, store, scratch, Display(None if outputs.runner else sys.stderr))
-        if root or result.findings or result.conditional:
+        if root or result.findings or result.doubted:
             try:
                 root = root or stack.enter_context(new_output(None, default_directory(command, outputs.out)))
                 result = store.publish(result, root.absolute() if outputs.runner else root)
                 _write_page(result)
             except OSError as error:
-                result = unstored(result, f"{explain(error)}; choose a directory with --out")
+                result = unstored(result, error)
     return _print(command, result, programs, outputs)
 
 
@@ -121,10 +121,11 @@ def scratch_directory() -> Iterator[Path]:
 
 def store_for(command: Invocation, settings: Settings, scratch: Path) -> Store:
     recipe = Recipe(
-        arguments=command.arguments,
+        arguments=(*command.env_prefix, *command.arguments),
         directory=command.directory,
         together=settings.together,
         slow=settings.slow,
+        max_delay_ns=settings.max_delay_ns,
         rules=settings.rules,
     )
     return Store(scratch, recipe, command.environment)
@@ -171,6 +172,13 @@ def _stress(
 
 def require_engine() -> None:
     """Compile the engine if necessary, which is not part of any time limit. Raises CannotRunHere."""
+    tables = table_directory()
+    try:
+        tables.mkdir(parents=True, exist_ok=True)
+        tempfile.TemporaryFile(dir=tables).close()
+    except OSError as error:
+        problem = f"the cache {cache_directory()} is not writable ({error.strerror})"
+        raise CannotRunHere(f"{problem}; set XDG_CACHE_HOME to another directory") from error
     if reason := unavailable():
         raise CannotRunHere(f"`stress` needs Seatrial's engine: {reason}")
 

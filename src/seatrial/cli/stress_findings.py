@@ -22,12 +22,12 @@ from seatrial.harness.trial.settings.output_directory import new_output
 from seatrial.harness.trial.settings.table import BadTrial
 from seatrial.stress.directories import failures_in
 from seatrial.stress.present.screen import VERDICT_STYLES, paragraphs_of
-from seatrial.stress.present.wording import command_for, describe_event
-from seatrial.stress.result import Validity
+from seatrial.stress.present.wording import command_for, describe_delay, describe_event
+from seatrial.stress.result import StressResult, Validity
 from seatrial.stress.settings import Settings
-from seatrial.stress.storing import StoredFailure
+from seatrial.stress.storing import Store, StoredFailure, unstored
 from seatrial.stress.suites.discovery import inherited_environment
-from seatrial.stress.suites.model import CannotStress
+from seatrial.stress.suites.model import CannotStress, Invocation
 from seatrial.stress.verifying import Answer, Verification, Verifier
 from seatrial.text.display import Display
 from seatrial.text.ending import GAP, Step, next_steps, row
@@ -46,14 +46,14 @@ def reject_options(options: Mapping[str, object], allowed: str = "") -> None:
 
 
 def _failures_in(path: Path) -> list[StoredFailure]:
-    """The directory of a whole result stands for the failures that count, or else for its conditional ones."""
+    """The directory of a whole result stands for the failures that count, or else for its doubted ones."""
     try:
         failures = [StoredFailure.open(directory) for directory in failures_in(path)]
     except ValueError as error:
         raise BadTrial(str(error)) from error
     if not failures:
         raise BadTrial(f"{path} holds no stored failure")
-    return [failure for failure in failures if not failure.finding.is_conditional] or failures
+    return [failure for failure in failures if not failure.finding.doubt] or failures
 
 
 def _open_one(path: Path, *, allow_code: bool) -> tuple[StoredFailure, Stored]:
@@ -87,6 +87,8 @@ def replay_command(path: Path, *, allow_code: bool, json: bool, verbose: bool) -
         how = outcome.limit if outcome.ending is Ending.LIMIT else "it failed too" if has_failed else "it passed"
         summary = f"the replay differs from the stored run; {how}"
         summary += "" if stored.has_environment else "; the stored environment is missing"
+    elif failure.finding.doubt:
+        validity, summary = "UNKNOWN", f"{summary}, but {failure.finding.doubt}"
     output = outcome.output.decode(errors="replace")
     if json:
         reason = summary if validity == "UNKNOWN" else ""
@@ -150,19 +152,19 @@ def _verify_one(
 ) -> tuple[Verification, str]:
     """Return the answer, and the problem that prevents any further one."""
     recipe = failure.recipe
-    settings = replace(settings, together=recipe.together, slow=recipe.slow, rules=recipe.rules)
+    settings = replace(
+        settings, together=recipe.together, slow=recipe.slow, max_delay_ns=recipe.max_delay_ns, rules=recipe.rules
+    )
     try:
         commands.require_engine()
         command = failure.rebuilding(inherited_environment())
-        with commands.scratch_directory() as scratch, ExitStack() as stack:
+        with commands.scratch_directory() as scratch:
             store = commands.store_for(command, settings, scratch)
             with closing(Display(sys.stderr)) as progress:
                 verifier = Verifier(failure, command, settings, store, progress)
                 verification, result = verifier.run(scratch, allow_code=allow_code)
             if result and result.findings:
-                root = root or stack.enter_context(new_output(None, commands.default_directory(command)))
-                root.mkdir(exist_ok=True)
-                verification = structs.replace(verification, failures=store.publish(result, root).findings)
+                verification = structs.replace(verification, failures=_publish(store, result, command, root).findings)
     except ValueError as error:
         raise BadTrial(str(error)) from error
     except (CannotStress, CannotRunHere, KeyboardInterrupt) as error:
@@ -170,6 +172,17 @@ def _verify_one(
         problem = str(error) or INTERRUPTED
         return Verification(title=failure.finding.test, answer=Answer.CANNOT_TELL, evidence=problem), problem
     return verification, result.reason if result and result.ended_early else ""
+
+
+def _publish(store: Store, result: StressResult, command: Invocation, root: Path | None) -> StressResult:
+    """The answer stands even if the new failures cannot be stored."""
+    try:
+        with ExitStack() as stack:
+            root = root or stack.enter_context(new_output(None, commands.default_directory(command)))
+            root.mkdir(exist_ok=True)
+            return store.publish(result, root)
+    except OSError as error:
+        return unstored(result, error)
 
 
 def _verification_rows(answer: Answer, verifications: Sequence[Verification]) -> list[Paragraph]:
@@ -183,6 +196,8 @@ def _verification_rows(answer: Answer, verifications: Sequence[Verification]) ->
     summary = f"{fixed} of {plural(len(verifications), 'failure')} fixed"
     if answer is Answer.STILL_FAILS and all(one.answer is not Answer.STILL_FAILS for one in verifications):
         summary += ", but another failure remains"
+    if bounds_ms := [one.max_delay_ms for one in verifications if one.max_delay_ms and one.answer is Answer.FIXED]:
+        summary += f", with delays of up to {describe_delay(min(bounds_ms))}"
     verdict = replace(row(answer.upper(), summary), style=VERDICT_STYLES[VALIDITIES[answer]])
     return [*parts, *next_steps(steps), verdict]
 

@@ -15,7 +15,7 @@ from seatrial.stress import hangs
 from seatrial.stress.evidence import CONTROL_SCHEDULES, NOT_YET_RUN, Seen
 from seatrial.stress.judging import needs_native_run
 from seatrial.stress.observations import evidence_of, result_without_holds
-from seatrial.stress.result import Phase, Rate, Symptom
+from seatrial.stress.result import Rate, Symptom
 from seatrial.stress.runs import Run, TooCostly
 from seatrial.stress.tracks import Comparison, Inquiry, ProgramTracks, Sighting, Track
 
@@ -61,12 +61,12 @@ def has_due_control(inquiry: Inquiry, moment: Moment) -> bool:
 
 
 def _native_run_may_save_time(inquiry: Inquiry) -> bool:
-    """If the native run fails, the schedules without holds are not needed. In a whole program, it alone decides."""
+    """If the native run fails, the schedules without holds are not needed."""
     _, track, suspect = inquiry
-    if track.native:
+    if track.native or track.is_subtest:
         return False
-    if inquiry.is_of_whole:
-        return True
+    if inquiry.is_of_whole:  # Its schedules are long, and its contacts may be those of other tests.
+        return evidence_of(inquiry).without_holds.seen is not Seen.PASSED
     failure, run = suspect.simplest
     is_timeout = failure.symptom is Symptom.TIMEOUT
     native_s = hangs.native_timeout_s(failure, 0) if is_timeout else run.virtual_s
@@ -81,29 +81,17 @@ def _has_never_passed(inquiry: Inquiry) -> bool:
 
 def _may_be_the_engines(inquiry: Inquiry) -> bool:
     evidence = evidence_of(inquiry)
-    return inquiry.track.native is None and evidence.without_holds.has_failed and needs_native_run(evidence)
+    is_constant = evidence.without_holds.has_failed and not evidence.is_of_subtest
+    return inquiry.track.native is None and is_constant and needs_native_run(evidence)
 
 
 def _has_holds(inquiry: Inquiry) -> bool:
     return bool(inquiry.suspect.simplest.run.schedule.holds)
 
 
-def _needs_unasked_delay(inquiry: Inquiry) -> bool:
-    return inquiry.suspect.simplest.run.is_delayed and inquiry.track.main_phase is not Phase.DELAYS
-
-
-def _may_need_no_delay_natively(inquiry: Inquiry) -> bool:
-    """Computation takes time natively, and the host may be slow, so the plain command may show the failure too."""
-    return inquiry.track.native is None and _needs_unasked_delay(inquiry)
-
-
 def _fails_natively_alone(inquiry: Inquiry) -> bool:
     evidence = evidence_of(inquiry)
-    if evidence.with_neighbours != NOT_YET_RUN:
-        return False
-    if needs_native_run(evidence):
-        return evidence.without_engine.has_failed
-    return _needs_unasked_delay(inquiry) and evidence.without_engine.seen is Seen.FAILED_ALIKE
+    return evidence.with_neighbours == NOT_YET_RUN and needs_native_run(evidence) and evidence.without_engine.has_failed
 
 
 def _run_without_holds(inquiry: Inquiry) -> None:
@@ -191,6 +179,5 @@ CONTROLS: Final = (
     Control(Change.NO_HOLDS, Moment.BEFORE_SHRINKING, _has_never_passed, _run_without_holds),
     Control(Change.NO_ENGINE, Moment.BEFORE_SHRINKING, _may_be_the_engines, _run_without_engine),
     Control(Change.NEW_SEEDS, Moment.AFTER_SHRINKING, _has_holds, _run_new_seeds),
-    Control(Change.NO_ENGINE, Moment.AFTER_SHRINKING, _may_need_no_delay_natively, _run_without_engine),
     Control(Change.NEIGHBOURS, Moment.AFTER_OTHER_TESTS, _fails_natively_alone, _run_with_neighbours),
 )

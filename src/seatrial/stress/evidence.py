@@ -10,6 +10,7 @@ from seatrial.stress.failures import Identity
 from seatrial.stress.result import Symptom
 
 CONTROL_SCHEDULES: Final = 10  # A test always fails if it has failed in this many schedules without holds.
+HOLD_ATTEMPTS: Final = 16  # A concurrent test cannot be held if no hold has taken place in this many schedules.
 
 
 class Seen(Enum):
@@ -57,7 +58,7 @@ class FailureEvidence:
     """A failure in its simplest known schedule, with the results of its controls.
 
     Attributes:
-        is_of_later_phase: Whether a phase has found it that the user has not asked for.
+        is_of_subtest: Whether it has occurred in a subtest that ran without the others of its test.
         refused: The calls that the engine has refused in this run, and in no run that has passed.
         contacts: The services outside its network that it has tried to reach.
         denials: The file operations that only the sandbox has prevented.
@@ -67,9 +68,8 @@ class FailureEvidence:
 
     identity: Identity
     symptom: Symptom = Symptom.FAILURE
-    needs_holds: bool = False
     needs_delay: bool = False
-    is_of_later_phase: bool = False
+    is_of_subtest: bool = False
     refused: tuple[str, ...] = ()
     contacts: tuple[str, ...] = ()
     denials: tuple[str, ...] = ()
@@ -101,6 +101,10 @@ class Cause(Enum):
     CACHED_RESULT = auto()
     ENGINE_LIMIT = auto()
     MAY_HANG = auto()
+    DEADLINE = auto()
+    OUTPUT_TOO_LONG = auto()
+    CANNOT_BE_HELD = auto()
+    NO_HOLD = auto()
     NO_SCHEDULE = auto()
     NO_SCHEDULE_WITH_NEIGHBOURS = auto()
 
@@ -119,6 +123,7 @@ class CaseEvidence:
     """The schedules of one test, or of one program that ran whole.
 
     Attributes:
+        lacks_holds: Whether it is concurrent, and no hold has taken place in its schedules.
         ran_no_test: Whether it has reported that it skipped its tests, or that it has none.
         runs_with_neighbours: Whether it skips itself alone, but has run in a schedule of its whole program.
         obstacles: What has kept the case from being tested, apart from the time limit.
@@ -126,6 +131,7 @@ class CaseEvidence:
 
     name: str
     schedules: int = 0
+    lacks_holds: bool = False
     ran_no_test: bool = False
     runs_with_neighbours: bool = False
     obstacles: tuple[Doubt, ...] = ()

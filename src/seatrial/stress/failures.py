@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from seatrial.stress.result import Place, StuckThreads, Symptom
@@ -25,12 +25,14 @@ class Failure:
     """One failure in a run.
 
     Attributes:
-        subtest: The full name of the subtest that has failed, if any.
+        test_file: The file or the module of the test, if its runner lets tests in several have one name.
+        subtest: The full name of the subtest that has failed, or the name of the test inside a test of CTest.
         location: The line that has reported the failure, if the output names one.
         is_after_test: Whether the program has failed after its tests had passed, as it does in a leak check.
     """
 
     test: str = ""
+    test_file: str = ""
     subtest: str = ""
     symptom: Symptom = Symptom.FAILURE
     message: str
@@ -41,6 +43,12 @@ class Failure:
     @property
     def identity(self) -> Identity:
         return Identity(self.test, place_of(self.symptom, self.location, self.message))
+
+
+def as_failure_of(test: str, failure: Failure) -> Failure:
+    """Return a failure of a program that is one test. A test that its output names is inside that one."""
+    inner = "" if failure.test == test else failure.test
+    return replace(failure, test=test, subtest=failure.subtest or inner)
 
 
 def distinct(failures: Iterable[Failure]) -> list[Failure]:

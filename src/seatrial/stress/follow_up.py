@@ -20,6 +20,8 @@ def follow_up(inquiry: Inquiry) -> None:
     if inquiry.is_of_whole and judgement_of(inquiry).standing is Standing.REPEATED:
         return
     run_controls(inquiry, Moment.BEFORE_SHRINKING)
+    if inquiry.track.is_subtest and not judgement_of(inquiry).standing.is_reported:
+        return
     if suspect.simplest.run.schedule.holds:
         shrink(suspect.simplest.run.schedule, lambda schedule: _attempt(inquiry, schedule))
     suspect.is_shrunk = not _may_be_merely_slow(inquiry)

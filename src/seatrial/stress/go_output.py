@@ -36,11 +36,11 @@ STANDARD_LIBRARY: Final = re.compile(r"(?m)^\s+(.*?)(?:testing/testing|runtime/p
 SUSPECT_STATES: Final = re.compile(r"Mutex|semacquire|chan send|WaitGroup|Cond")
 
 
-def passed_tests(output: str) -> frozenset[str] | None:
+def passed_tests(output: str) -> list[str] | None:
     """Return the names of the tests and subtests that have passed, or None if the output is not verbose."""
     if not HEADING.search(output):
         return None
-    return frozenset(name for result, name in RESULT.findall(output) if result == "PASS")
+    return [name for result, name in RESULT.findall(output) if result == "PASS"]
 
 
 def skipped_tests(output: str) -> frozenset[str]:

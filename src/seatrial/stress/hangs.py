@@ -15,6 +15,7 @@ from typing import Final
 
 from seatrial.engine.command import Ending
 from seatrial.engine.schedules import Schedule
+from seatrial.stress.delays import total_delay_ns
 from seatrial.stress.failures import Failure, Identity
 from seatrial.stress.result import Symptom
 from seatrial.stress.runs import Cancelled, Rules, Run, Runner
@@ -74,7 +75,7 @@ class Durations:
 
     def quick_s(self, schedule: Schedule) -> float:
         """Return the time after which a test that is known to hang has probably done so again."""
-        delays_s = sum(hold.duration_ns for hold in schedule.holds if hold.is_slow) / 1e9
+        delays_s = total_delay_ns(schedule) / 1e9
         return math.ceil(QUICK_FACTOR * self.longest_s + QUICK_MARGIN_S + delays_s) if self.has_passed else math.inf
 
     def is_known_hang(self, run: Run) -> bool:

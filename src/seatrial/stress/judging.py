@@ -1,7 +1,7 @@
 """Decides which failures count, the state of each case, and the verdict. It is a pure function of the evidence.
 
 Invariant: a failure that the engine or the sandbox may have caused is UNKNOWN, and so is a case that was not tested.
-Invariant: a phase that the user has not asked for never causes UNKNOWN.
+Invariant: a failure is VALID only if Seatrial has caused it by running a test or a subtest alone.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from enum import Enum, auto
 from typing import Final
 
 from seatrial.stress.evidence import (
+    HOLD_ATTEMPTS,
     CaseEvidence,
     Cause,
     ControlResult,
@@ -41,14 +42,13 @@ class Standing(Enum):
     """The meaning of a failure for the verdict."""
 
     COUNTS = auto()
-    CONDITIONAL = auto()  # It needs a delay or a neighbour, for which the user has not asked.
     DOUBTED = auto()
     ONLY_ALONE = auto()  # The test needs its neighbours, so running it alone has caused the failure.
     REPEATED = auto()  # Another failure has its identity, and needs less.
 
     @property
     def is_reported(self) -> bool:
-        return self in (Standing.COUNTS, Standing.CONDITIONAL)
+        return self in (Standing.COUNTS, Standing.DOUBTED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,10 +82,9 @@ class JudgedProgram:
     whole_failures: tuple[JudgedFailure, ...] = ()
 
 
-def judge(program: ProgramEvidence, *, counts_delays: bool) -> JudgedProgram:
-    """Judge the cases of one program. `counts_delays` says whether the user has asked for delays."""
-    alone = {case.name: _judge_failures(case, counts_delays=counts_delays) for case in program.cases}
-    together = _judge_whole(program, alone, counts_delays=counts_delays)
+def judge(program: ProgramEvidence) -> JudgedProgram:
+    alone = {case.name: _without_repeats(list(map(_judge_failure, case.failures))) for case in program.cases}
+    together = _judge_whole(program, alone)
     cases = (_judge_case(case, alone[case.name], program.whole, together) for case in program.cases)
     return JudgedProgram(tuple(cases), together)
 
@@ -96,6 +95,8 @@ def verdict_on(programs: Iterable[JudgedProgram], *, ended_early: bool) -> Valid
         states |= {case.state for case in program.cases}
         if _has(program.whole_failures, Standing.COUNTS):
             states.add(State.FAILED)
+        if _has(program.whole_failures, Standing.DOUBTED):
+            states.add(State.UNKNOWN)
     if State.FAILED in states:
         return "INVALID"
     if ended_early or State.UNKNOWN in states or State.PASSED not in states:
@@ -103,21 +104,14 @@ def verdict_on(programs: Iterable[JudgedProgram], *, ended_early: bool) -> Valid
     return "VALID"
 
 
-def _judge_failures(case: CaseEvidence, *, counts_delays: bool) -> tuple[JudgedFailure, ...]:
-    """Judge the failures of a case that the user's command stands for."""
-    judged = [_judge_failure(failure, counts_delays=counts_delays) for failure in case.failures]
-    return _without_repeats(judged)
-
-
-def _judge_failure(failure: FailureEvidence, *, counts_delays: bool) -> JudgedFailure:
+def _judge_failure(failure: FailureEvidence) -> JudgedFailure:
+    if failure.is_of_subtest and failure.without_holds.has_failed:  # If it always fails, its test shows that too.
+        return JudgedFailure(failure, Standing.ONLY_ALONE)
     if doubt := _doubt_about(failure):
         return JudgedFailure(failure, Standing.DOUBTED, doubt)
     passes_with_neighbours = failure.with_neighbours is not None and failure.with_neighbours.seen is Seen.PASSED
     if passes_with_neighbours and needs_native_run(failure):
         return JudgedFailure(failure, Standing.ONLY_ALONE)
-    plain_command = failure.with_neighbours or failure.without_engine
-    if failure.needs_delay and not counts_delays and plain_command.seen is not Seen.FAILED_ALIKE:
-        return JudgedFailure(failure, Standing.CONDITIONAL)
     return JudgedFailure(failure, Standing.COUNTS)
 
 
@@ -169,29 +163,36 @@ def _doubt_from(control: ControlResult | None, causes: dict[Obstacle, Cause]) ->
 
 def _without_repeats(judged: Sequence[JudgedFailure]) -> tuple[JudgedFailure, ...]:
     """Keep one failure of each identity: one that counts if there is any, and otherwise one without a delay."""
-    ranked = sorted(judged, key=lambda one: (one.standing is not Standing.COUNTS, one.evidence.needs_delay))
+    ranked = sorted(
+        judged,
+        key=lambda one: (one.standing is not Standing.COUNTS, _is_of_dependent_subtest(one), one.evidence.needs_delay),
+    )
     kept = {one.evidence.identity: one for one in reversed(ranked)}
     return tuple(one if kept[one.evidence.identity] is one else _repeated(one) for one in judged)
+
+
+def _is_of_dependent_subtest(failure: JudgedFailure) -> bool:
+    return failure.evidence.is_of_subtest and failure.standing is Standing.ONLY_ALONE
 
 
 def _repeated(failure: JudgedFailure) -> JudgedFailure:
     return JudgedFailure(failure.evidence, Standing.REPEATED)
 
 
-def _judge_whole(
-    program: ProgramEvidence, alone: dict[str, tuple[JudgedFailure, ...]], *, counts_delays: bool
-) -> tuple[JudgedFailure, ...]:
+def _judge_whole(program: ProgramEvidence, alone: dict[str, tuple[JudgedFailure, ...]]) -> tuple[JudgedFailure, ...]:
     """Judge the failures of the schedules in which a program's tests ran together."""
     dependent = {case.name for case in program.cases if _needs_neighbours(case, alone[case.name])}
     judged = []
     for failure in program.whole.failures if program.whole else ():
         test = failure.identity.test
         if test in dependent:
-            judged.append(_judge_failure(failure, counts_delays=counts_delays))
+            judged.append(_judge_failure(failure))
             continue
         # A failure that names no test, such as that of a leak check, may be that of any test.
         known = alone.get(test, ()) if test else [one for failures in alone.values() for one in failures]
-        alike = [one for one in known if one.evidence.identity.place == failure.identity.place]
+        alike = [
+            one for one in known if one.evidence.identity.place == failure.identity.place and one.standing.is_reported
+        ]
         beside_neighbours = _judge_beside_neighbours(failure, fails_alone=any(one.doubt for one in known))
         is_news = beside_neighbours.standing is Standing.COUNTS and not _has(alike, Standing.COUNTS)
         judged.append(_repeated(beside_neighbours) if alike and not is_news else beside_neighbours)
@@ -199,16 +200,9 @@ def _judge_whole(
 
 
 def _judge_beside_neighbours(failure: FailureEvidence, *, fails_alone: bool) -> JudgedFailure:
-    """Judge a failure of a test that does not need its neighbours. It counts if the plain command shows it too."""
-    # If the test passes alone in the same sandbox, the contacts and denials are those of other tests.
+    """If the test passes alone in the same sandbox, the contacts and denials are those of other tests."""
     failure_itself = failure if fails_alone else replace(failure, contacts=(), denials=())
-    native = failure.without_engine
-    fails_natively = native.seen is Seen.FAILED_ALIKE or (native.has_failed and not failure.needs_holds)
-    if fails_natively and _doubt_about_sandbox(failure_itself) is None:
-        return JudgedFailure(failure, Standing.COUNTS)
-    if doubt := _doubt_about(failure_itself):
-        return JudgedFailure(failure, Standing.DOUBTED, doubt)
-    return JudgedFailure(failure, Standing.CONDITIONAL)
+    return replace(_judge_failure(failure_itself), evidence=failure)
 
 
 def _judge_case(
@@ -220,16 +214,18 @@ def _judge_case(
     together = [one for one in of_whole if one.evidence.identity.test == case.name]
     needs_neighbours = _needs_neighbours(case, alone)
     doubts: list[tuple[Doubt, FailureEvidence | None]] = [(doubt, None) for doubt in case.obstacles]
-    for one in [*alone, *together] if needs_neighbours else alone:
-        if one.doubt and not one.evidence.is_of_later_phase:
-            doubts.append((one.doubt, one.evidence))
+    doubts += [(one.doubt, one.evidence) for one in (*alone, *together) if one.doubt]
     if needs_neighbours and whole:
         doubts += [(doubt, None) for doubt in whole.obstacles]
         if not whole.schedules:
             doubts.append((Doubt(Cause.NO_SCHEDULE_WITH_NEIGHBOURS), None))
     if not case.schedules and not case.ran_no_test:
         doubts.append((Doubt(Cause.NO_SCHEDULE), None))
-    if _has([*alone, *together], Standing.COUNTS):
+    has_failed = _has([*alone, *together], Standing.COUNTS)
+    stressed = whole if needs_neighbours and whole else case
+    if stressed.lacks_holds and not stressed.ran_no_test and not has_failed:
+        doubts.append((Doubt(Cause.CANNOT_BE_HELD if stressed.schedules >= HOLD_ATTEMPTS else Cause.NO_HOLD), None))
+    if has_failed:
         state = State.FAILED
     elif doubts:
         state = State.UNKNOWN
@@ -240,7 +236,9 @@ def _judge_case(
 
 
 def _needs_neighbours(case: CaseEvidence, alone: Iterable[JudgedFailure]) -> bool:
-    return case.runs_with_neighbours or _has(alone, Standing.ONLY_ALONE)
+    return case.runs_with_neighbours or _has(
+        (one for one in alone if not one.evidence.is_of_subtest), Standing.ONLY_ALONE
+    )
 
 
 def _has(failures: Iterable[JudgedFailure], standing: Standing) -> bool:

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from seatrial.engine.command import Ending
 from seatrial.stress import hangs
 from seatrial.stress.evidence import (
-    CONTROL_SCHEDULES,
     NOT_YET_RUN,
     CaseEvidence,
     Cause,
@@ -21,22 +20,22 @@ from seatrial.stress.evidence import (
 from seatrial.stress.failures import Failure
 from seatrial.stress.judging import JudgedFailure, JudgedProgram, judge
 from seatrial.stress.reading import Reading
-from seatrial.stress.result import Phase, Symptom
-from seatrial.stress.runs import Run
+from seatrial.stress.result import Symptom
+from seatrial.stress.runs import DEADLINE_WORK_S, Run
 from seatrial.stress.tracks import Inquiry, ProgramTracks, Track
 
 
 def judge_tracks(program: ProgramTracks) -> JudgedProgram:
     cases = tuple(_evidence_of_case(program, track) for track in program.tracks)
     whole = _evidence_of_case(program, program.whole) if program.whole else None
-    return judge(ProgramEvidence(cases, whole), counts_delays=program.tracks[0].main_phase is Phase.DELAYS)
+    return judge(ProgramEvidence(cases, whole))
 
 
 def judged_failures(program: ProgramTracks, judged: JudgedProgram) -> Iterator[tuple[Inquiry, JudgedFailure]]:
     """Yield each failure of a program with its judgement. One that has occurred since it was judged is omitted."""
     failures_by_track = [*(case.failures for case in judged.cases), judged.whole_failures]
-    for track, failures in zip(program.all_tracks, failures_by_track, strict=False):
-        for suspect, failure in zip(track.suspects, failures, strict=False):
+    for test, failures in zip(program.all_tracks, failures_by_track, strict=False):
+        for (track, suspect), failure in zip(test.all_suspects, failures, strict=False):
             yield Inquiry(program, track, suspect), failure
 
 
@@ -49,10 +48,11 @@ def _evidence_of_case(program: ProgramTracks, track: Track) -> CaseEvidence:
     return CaseEvidence(
         name=track.case.name,
         schedules=track.schedules,
+        lacks_holds=track.lacks_holds,
         ran_no_test=track.ran_no_test,
         runs_with_neighbours=track.ran_no_test and _has_run(program.whole, track.case.name),
         obstacles=tuple(_obstacles_of(track)),
-        failures=tuple(evidence_of(Inquiry(program, track, suspect)) for suspect in track.suspects),
+        failures=tuple(evidence_of(Inquiry(program, *suspect)) for suspect in track.all_suspects),
     )
 
 
@@ -71,6 +71,10 @@ def _obstacles_of(track: Track) -> Iterator[Doubt]:
         yield Doubt(Cause.CACHED_RESULT, (track.first.cached_result,))
     if track.limit:
         yield Doubt(Cause.ENGINE_LIMIT, (track.limit,))
+    if track.has_exceeded_deadline:
+        yield Doubt(Cause.DEADLINE, times_s=(DEADLINE_WORK_S,))
+    if track.has_unread_output:
+        yield Doubt(Cause.OUTPUT_TOO_LONG)
     has_failed = any(suspect.phase is track.main_phase for suspect in track.suspects)
     if track.schedules and not has_failed and track.durations.may_hang(track.cut_s, track.cut_wall_s):
         yield Doubt(Cause.MAY_HANG, times_s=(track.cut_s, track.durations.longest_s))
@@ -85,9 +89,8 @@ def evidence_of(inquiry: Inquiry) -> FailureEvidence:
     return FailureEvidence(
         identity=suspect.identity,
         symptom=failure.symptom,
-        needs_holds=bool(run.schedule.holds),
         needs_delay=run.is_delayed,
-        is_of_later_phase=suspect.phase is not track.main_phase,
+        is_of_subtest=track.is_subtest,
         refused=tuple(call for call in run.outcome.refused if call not in track.harmless),
         contacts=run.outcome.contacts,
         denials=run.outcome.denials.calls,
@@ -103,7 +106,7 @@ def result_without_holds(failure: Failure, track: Track) -> ControlResult:
     seen = [seen_in(reading, failure) for reading in track.unheld]
     if Seen.PASSED in seen:
         return ControlResult(Seen.PASSED)
-    if len(seen) < CONTROL_SCHEDULES:
+    if len(seen) < track.control_schedules:
         return NOT_YET_RUN
     return ControlResult(Seen.FAILED_ALIKE if set(seen) == {Seen.FAILED_ALIKE} else Seen.FAILED_OTHERWISE)
 

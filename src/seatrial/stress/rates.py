@@ -17,12 +17,12 @@ CHANCE: Final = 0.01  # that a test passes all schedules although it still fails
 MEASURED_FAILURES: Final = 7  # This makes the sum of the schedules of both programs about the least.
 
 
-def measure(has_failed: Iterable[bool]) -> Rate:
-    """Count the schedules of the stored program until enough have failed, or until they end."""
+def measure(has_failed: Iterable[bool], passes_max: float = math.inf) -> Rate:
+    """Count the schedules of the stored program until enough have failed, the first `passes_max` pass, or they end."""
     rate = Rate()
     for is_failure in has_failed:
         rate = Rate(rate.failed + is_failure, rate.schedules + 1)
-        if rate.failed == MEASURED_FAILURES:
+        if rate.failed == MEASURED_FAILURES or (not rate.failed and rate.schedules >= passes_max):
             break
     return rate
 

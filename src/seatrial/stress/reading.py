@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final
@@ -66,10 +66,12 @@ CACHED_RESULT: Final = _lines(
     r"|^\S+ +\(cached\) PASSED"  # Bazel
     r"|^> Task \S*:\w*[tT]est (?:UP-TO-DATE|FROM-CACHE)$"  # Gradle
 )
+PYTEST_HEADING: Final = _lines(r"^_+ (?:ERROR at \w+ of )?([^_\s]\S*(?:\[.*\])?) _+$")
+UNITTEST_HEADING: Final = _lines(r"^={70}\n(?:FAIL|ERROR): (\S+)")
 # Each match begins the report on a failed test, which reaches to the next match.
 FAILED_TESTS: Final = (
-    _lines(r"^_+ (?:ERROR at \w+ of )?([^_\s]\S*(?:\[.*\])?) _+$"),  # pytest
-    _lines(r"^={70}\n(?:FAIL|ERROR): (\S+)"),  # unittest
+    PYTEST_HEADING,
+    UNITTEST_HEADING,
     _lines(r"^\[ RUN      \] (\S+)$(?=(?:\n(?!\[ RUN|\[       OK|\[  SKIPPED).*)*?\n\[  FAILED  \] \1)"),  # GoogleTest
     _lines(r"^\d+\) (\w+(?:\[.*\])?\([\w.$]+\))$"),  # JUnit 4
     _lines(r"^(?:\[ERROR\] )?(?!Tests run)(\S+) .*Time elapsed.*<<< (?:FAILURE|ERROR)!$"),  # Maven
@@ -92,7 +94,13 @@ NAMED_RESULTS: Final = (
     ("[ RUN      ] ", _lines(r"\[       OK \] (\S+)")),  # GoogleTest
     ("Test project ", _lines(r"^ *\d+/\d+ Test +#\d+: (.+?) \.* +Passed ")),  # CTest
 )
-PYTEST_PASSED: Final = _lines(r"^PASSED [^:\n]+::([^[\n]+)(.*)")  # It prints these lines only with -rp.
+# A line of pytest's summary. It lists the tests that have passed only with -rp.
+PYTEST_RESULT: Final = _lines(r"^(PASSED|FAILED|ERROR) ([^:\n]+)::([^[\s]+)(\[.*?\](?= - |$))?")
+PYTEST_FRAME: Final = _lines(r"^(\S+\.py):\d+: ")
+UNITTEST_MODULE: Final = re.compile(r" \(([\w.]+)\)")
+# A test's own output may come between its name and its result.
+UNITTEST_PASSED: Final = _lines(r"^(\w+) \(([\w.]+)\)(?:\n.*)? \.\.\. (?!skipped|expected failure|FAIL|ERROR)")
+CTEST_PREFIX: Final = _lines(r"^\d+: ")  # With -V, CTest puts the test's number before each line of its output.
 EXPECTED_FAILURES: Final = re.compile(r"(?:expected failures=|(?=\d+ x(?:failed|passed)))\b(\d+)")
 # A line of source, as a program's own macro for checks prints it.
 PRINTED_LOCATION: Final = re.compile(
@@ -127,20 +135,24 @@ class Reading:
     Attributes:
         ran: The number of tests without the skipped ones, or None if the program does not count its tests.
         passed: The tests and subtests that have passed, or None if the program does not name them.
+        passes: The same names in order, with repetitions. A name that has a `test_file` occurs with it too.
         skipped_names: The tests and subtests of Go that have skipped themselves.
         expected_failures: The number of the tests in `ran` whose failure would not count.
         usage_error: The message of a runner that has rejected its arguments.
         cached_result: The line in which a tool has reported a stored result.
+        is_incomplete: Whether a failure may have been reported in a part of the output that was not kept.
     """
 
     failures: tuple[Failure, ...] = ()
     ran: int | None = None
     skipped: int = 0
     passed: frozenset[str] | None = None
+    passes: tuple[str, ...] = ()
     skipped_names: frozenset[str] = frozenset()
     expected_failures: int = 0
     usage_error: str = ""
     cached_result: str = ""
+    is_incomplete: bool = False
 
 
 def read(
@@ -151,14 +163,18 @@ def read(
     has_sanitizer: Callable[[Sanitizer], bool] = lambda sanitizer: True,
 ) -> Reading:
     """Read a run that has ended by itself. A negative `status` is a signal, and `pattern` matches a failure."""
-    output = plain(output)
+    output = CTEST_PREFIX.sub("", plain(output)) if "Test project " in output else plain(output)
     ran, skipped = _tally(output)
     has_no_tests = status in FOUND_NO_TESTS and ran == 0
     named = list(_failed_tests(output, directory)) if status else []
     if report := _sanitizer_report(output, has_sanitizer):
-        failures = [replace(report, test=named[0].test)] if len({one.test for one in named}) == 1 else [report]
+        failures = (
+            [replace(report, test=named[0].test, test_file=named[0].test_file)]
+            if len({one.test for one in named}) == 1
+            else [report]
+        )
     elif status and not has_no_tests:
-        last_of_each_test = {(failure.test, failure.subtest): failure for failure in named}
+        last_of_each_test = {(failure.test_file, failure.test, failure.subtest): failure for failure in named}
         failures = distinct(last_of_each_test.values()) or [_unnamed(output, status)]
     elif pattern and (match := pattern.search(output)):
         start, end = output.rfind("\n", 0, match.start()) + 1, output.find("\n", match.end())
@@ -167,11 +183,13 @@ def read(
         failures = []
     shortened = (replace(one, message=one.message.strip()[:MESSAGE_CHARACTERS_MAX]) for one in failures)
     cached = CACHED_RESULT.search(output) if "cached)" in output or "> Task" in output else None
+    passes = _passed_tests(output)
     return Reading(
         failures=tuple(shortened),
         ran=ran,
         skipped=skipped,
-        passed=_passed_tests(output),
+        passed=None if passes is None else frozenset(passes),
+        passes=tuple(passes or ()),
         skipped_names=go_output.skipped_tests(output),
         expected_failures=sum(map(int, EXPECTED_FAILURES.findall(output[-MESSAGE_CHARACTERS_MAX:]))),
         usage_error=usage_error_in(output) if status > 0 and not named and not ran else "",
@@ -210,14 +228,27 @@ def _tally(output: str) -> tuple[int | None, int]:
     return (max(0, ran - skipped_by_ctest) if ran else ran), skipped + skipped_by_ctest
 
 
-def _passed_tests(output: str) -> frozenset[str] | None:
-    for passed in (go_output.passed_tests(output), rust_output.passed_tests(output)):
-        if passed is not None:
-            return passed
-    for start, passed_test in NAMED_RESULTS:
-        if start in output:
-            return frozenset(passed_test.findall(output))
-    return frozenset(name.replace("::", ".") + case for name, case in PYTEST_PASSED.findall(output)) or None
+def _passed_tests(output: str) -> list[str] | None:
+    """One command may run several frameworks, as CTest does."""
+    named = [go_output.passed_tests(output), rust_output.passed_tests(output)]
+    named += [passed_test.findall(output) for start, passed_test in NAMED_RESULTS if start in output]
+    with_files = [(file, name) for result, file, name in _pytest_results(output) if result == "PASSED"]
+    with_files += [(module, name) for name, module in UNITTEST_PASSED.findall(output)] if " ... " in output else []
+    named += [[name, qualified(file, name)] for file, name in with_files]
+    if all(names is None for names in named):
+        return None
+    return [name for names in named for name in names or ()]
+
+
+def qualified(test_file: str, test: str) -> str:
+    return f"{test_file}::{test}" if test_file else test
+
+
+def _pytest_results(output: str) -> list[tuple[str, str, str]]:
+    """Return the result, the file and the name of each test in pytest's summary. The names are those of headings."""
+    return [
+        (result, file, name.replace("::", ".") + case) for result, file, name, case in PYTEST_RESULT.findall(output)
+    ]
 
 
 def _sanitizer_report(output: str, has_sanitizer: Callable[[Sanitizer], bool]) -> Failure | None:
@@ -239,13 +270,27 @@ def _failed_tests(output: str, directory: str) -> Iterator[Failure]:
     """Yield the failures that a framework has reported. Of several for one test, the last has ended it."""
     yield from go_output.failed_tests(output, directory)
     yield from rust_output.failed_tests(output)
+    failed_in_summary = [(file, name) for result, file, name in _pytest_results(output) if result != "PASSED"]
     for heading in FAILED_TESTS:
         _, *parts = heading.split(output)
         for name, report in zip(parts[::2], parts[1::2], strict=True):
             first_line = next(filter(None, map(str.strip, report.splitlines())), "the test failed")
-            yield replace(_described(report) or Failure(message=first_line), test=name)
+            test_file = ""
+            if heading is PYTEST_HEADING:
+                test_file = _file_of_pytest(name, report, failed_in_summary)
+            elif heading is UNITTEST_HEADING and (module := UNITTEST_MODULE.match(report)):
+                test_file = module[1]
+            yield replace(_described(report) or Failure(message=first_line), test=name, test_file=test_file)
     if panic := go_output.panic_in(output):
         yield panic
+
+
+def _file_of_pytest(name: str, report: str, failed_in_summary: Sequence[tuple[str, str]]) -> str:
+    """Return the file that the summary gives a failed test. If it gives none or several, the traceback begins there."""
+    files = {file for file, failed in failed_in_summary if failed == name}
+    if len(files) == 1:
+        return files.pop()
+    return frame[1] if (frame := PYTEST_FRAME.search(report)) else ""
 
 
 def _described(report: str) -> Failure | None:

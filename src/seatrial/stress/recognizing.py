@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 
 from seatrial.stress.failures import Failure, wording_of
-from seatrial.stress.reading import Reading, read
+from seatrial.stress.reading import Reading, qualified
 from seatrial.stress.result import Finding, Symptom
 from seatrial.stress.sources import lines_with
 from seatrial.stress.storing import Recipe
@@ -25,21 +24,24 @@ class Watch:
     def __init__(self, finding: Finding, recipe: Recipe, directory: str) -> None:
         self._finding = finding
         self._recipe = recipe
-        is_of_older_release = recipe.skipped is None
-        self._stored = _read_again(finding, directory) if is_of_older_release else _failure_of(finding)
+        self._stored = failure_of(finding)
         self._todays_lines = lines_with(finding.source, self._stored.location, directory)
         self._is_named = recipe.is_one_test or finding.test != recipe.case
-        self.name = _subtest_that_must_run(self._stored, recipe) or finding.test
+        self._subtest = _subtest_that_must_run(self._stored, recipe)
+        self.name = qualified(finding.test_file, self._subtest or finding.test)
         self.passes = 0
         self.has_recurred = False
         self.was_seen_by_name = not self._is_named
 
     def matches(self, failure: Failure) -> bool:
-        is_of_test = failure.test == self._finding.test or not self._is_named
-        return is_of_test and self._is_at_place(failure)
+        return self._may_be_of_test(failure) and self._is_at_place(failure)
+
+    def _may_be_of_test(self, failure: Failure) -> bool:
+        files = {failure.test_file, self._finding.test_file} - {""}
+        return not self._is_named or (failure.test == self._finding.test and len(files) <= 1)
 
     def matches_finding(self, finding: Finding) -> bool:
-        return self.matches(_failure_of(finding))
+        return self.matches(failure_of(finding))
 
     def _is_at_place(self, failure: Failure) -> bool:
         """Compare the places of the two identities, allowing for lines that have moved. In doubt, they are the same."""
@@ -79,21 +81,27 @@ class Watch:
             return False
         if reading.skipped_names.intersection(self._recipe.started):
             return False
-        if self._is_named and reading.passed is not None:
+        if self._is_named and self._names_tests(reading):
             self.was_seen_by_name = True
-            return self.name in reading.passed
+            return reading.passes.count(self.name) >= max(1, self._recipe.namesakes)
+        if self._recipe.is_one_test:  # Its exit status stands for its name, but not for the tests inside it.
+            self.was_seen_by_name = not self._subtest
+            return self._finding.test in (reading.passed or ()) and not self._counts_fewer_tests(reading)
         return not self._counts_fewer_tests(reading)
 
+    def _names_tests(self, reading: Reading) -> bool:
+        """Return whether the output would name the stored test if that had passed."""
+        if not self._recipe.is_one_test:
+            return reading.passed is not None
+        is_of_go = self._subtest.startswith(f"{self._finding.test}/")
+        return is_of_go or bool(self._subtest and set(reading.passes) - {self._finding.test})
+
     def _may_have_failed(self, reading: Reading) -> bool:
-        failed_tests = {failure.test for failure in reading.failures}
-        if not self._is_named:
-            return bool(failed_tests)
-        if "" in failed_tests:  # A failure without a name may be that of this test.
+        if any(not failure.test for failure in reading.failures):  # A failure without a name may be that of this test.
             return True
-        is_subtest = self.name != self._finding.test
-        if is_subtest and reading.passed:  # Another subtest may have failed its test, so only its own name decides.
+        if self._subtest and reading.passes:  # Another subtest may have failed its test, so only its own name decides.
             return False
-        return self._finding.test in failed_tests
+        return any(map(self._may_be_of_test, reading.failures))
 
     def _counts_fewer_tests(self, reading: Reading) -> bool:
         """If the output names no test that has passed, only the counts can show that one was left out."""
@@ -109,24 +117,12 @@ def _subtest_that_must_run(stored: Failure, recipe: Recipe) -> str:
     return "" if skips_itself else stored.subtest
 
 
-def _failure_of(finding: Finding) -> Failure:
+def failure_of(finding: Finding) -> Failure:
     return Failure(
         test=finding.test,
+        test_file=finding.test_file,
         subtest=finding.subtest,
         symptom=finding.symptom,
         location=finding.place,
         message=finding.message,
     )
-
-
-def _read_again(finding: Finding, directory: str) -> Failure:
-    """A finding of release 0.9.0 has its place and its subtest only in its output."""
-    stored = _failure_of(finding)
-    for failure in read(finding.output, 1, directory).failures:
-        if failure.test not in ("", finding.test):
-            continue
-        if finding.symptom.is_hang:
-            return replace(stored, subtest=failure.subtest)
-        if failure.symptom is finding.symptom:
-            return failure
-    return stored

@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 import msgspec
 
-FORMAT: Final = 1
+FORMAT: Final = 2
 
 Validity = Literal["VALID", "INVALID", "UNKNOWN"]
 
@@ -38,7 +38,7 @@ class Need(StrEnum):
 
 
 class Phase(StrEnum):
-    """A part of the time, named after what its schedules vary."""
+    """A kind of schedule, named after what it varies."""
 
     ORDER = "order"
     DELAYS = "delays"
@@ -101,10 +101,11 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         failed: The number of the drawn `schedules` in which it failed. Shrinking and controls do not count.
+        test_file: The file or the module of the test, if its runner lets tests in several have one name.
         place: The line that has reported the failure, and `source` its text.
         is_after_test: Whether the test itself has passed, and its program has failed afterwards.
         with_neighbours: Whether it has occurred in a whole program whose tests otherwise ran alone.
-        is_conditional: Whether it would count only with `--slow` or `--together`.
+        doubt: Why Seatrial itself may have caused it, or "" if it counts.
         is_shrunk: Whether each of the holds is known to be necessary.
         with_holds: The failures under other seeds with these holds. `without_holds` has those of the same seeds.
         output: The end of the output of that schedule.
@@ -132,12 +133,13 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     source: str = ""
     is_after_test: bool = False
     with_neighbours: bool = False
-    is_conditional: bool = False
+    test_file: str = ""
+    doubt: str = ""
 
     @property
     def delay_ms(self) -> float:
-        """The longest delay that the failure needs."""
-        return max((hold.delay_ms for hold in self.holds), default=0)
+        """The sum of the delays that the failure needs."""
+        return sum(hold.delay_ms for hold in self.holds)
 
 
 class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -146,12 +148,13 @@ class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         tests: The number of tests that ran in each schedule. It is 1 if a command does not report it.
         reason: Why the state is UNKNOWN.
-        findings: The numbers of its findings.
+        findings: The numbers of its findings, and `doubted` those of its doubted failures.
+        subtests: The number of its subtests that also ran alone, and `subtest_schedules` the sum of their schedules.
         last_line: The last line that a passing command has printed, if it was run whole.
         held: The number of its `schedules` in which a hold took place.
         needs_neighbours: Whether it can run only with them. Its `schedules` are then those of its program.
         skips_alone: Whether it needs them because it otherwise skips itself, and not because it fails.
-        is_costly: Whether its first schedule was put off until the other tests had had holds.
+        is_costly: Whether its first schedule was put off until the cheap tests had had theirs.
     """
 
     name: str
@@ -170,6 +173,9 @@ class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
     needs_neighbours: bool = False
     skips_alone: bool = False
     is_costly: bool = False
+    doubted: tuple[int, ...] = ()
+    subtests: int = 0
+    subtest_schedules: int = 0
 
 
 class ProgramResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -188,10 +194,11 @@ class StressResult(msgspec.Struct, frozen=True, kw_only=True):
         build_output: The output of a build or of a listing of tests that has failed.
         left_out: The number of the things that were not run, by a noun such as "doctest".
         wall_s: The time after the build.
-        conditional: The failures that need a delay or a neighbour and so do not count, the shortest delay first.
+        doubted: The failures that Seatrial itself may have caused, each of which makes its test UNKNOWN.
         omitted_phases: The phases that could have tested something, but did not run.
         notes: What has happened besides, and does not change the verdict.
-        sufficient_time_limit_s: An estimate of the time in which every test would get holds, or 0 if all have got some.
+        least_schedules: The least number of schedules of a test that is or may be concurrent, and has not failed.
+        sufficient_time_limit_s: An estimate of the time for eight schedules of each test, or 0 if that least is eight.
     """
 
     format: int = FORMAT
@@ -209,25 +216,23 @@ class StressResult(msgspec.Struct, frozen=True, kw_only=True):
     wall_s: float = 0
     cpu_s: float = 0
     directory: str = ""
-    conditional: tuple[Finding, ...] = ()
+    max_delay_ms: float = 0
+    doubted: tuple[Finding, ...] = ()
     programs: tuple[ProgramResult, ...] = ()
     omitted_phases: tuple[Phase, ...] = ()
     notes: tuple[str, ...] = ()
+    least_schedules: int | None = None
     sufficient_time_limit_s: float = 0
 
     @property
     def schedules(self) -> int:
         alone = sum(case.schedules for case in self.cases if not case.needs_neighbours)
-        return alone + sum(program.schedules for program in self.programs)
+        subtests = sum(case.subtest_schedules for case in self.cases)
+        return alone + subtests + sum(program.schedules for program in self.programs)
 
     @property
     def failing_tests(self) -> int:
         return len({(finding.group, finding.test) for finding in self.findings})
-
-    @property
-    def unheld_cases(self) -> list[CaseResult]:
-        """The concurrent tests that have passed without getting a hold."""
-        return [case for case in self.cases_in(State.PASSED) if case.is_concurrent and not case.held]
 
     def cases_in(self, state: State) -> list[CaseResult]:
         return [case for case in self.cases if case.state is state]

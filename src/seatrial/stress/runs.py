@@ -19,7 +19,7 @@ from seatrial.engine.command import Command, Ending, Outcome, run, run_natively
 from seatrial.engine.explanation import Explanation
 from seatrial.engine.schedules import Schedule
 from seatrial.inputs.durations import format_ms
-from seatrial.stress.failures import Failure, Identity, distinct
+from seatrial.stress.failures import Failure, Identity, as_failure_of, distinct
 from seatrial.stress.go_output import of_running_test
 from seatrial.stress.reading import Reading, Sanitizer, plain, read
 from seatrial.stress.result import Place, Symptom
@@ -27,6 +27,7 @@ from seatrial.stress.sanitizers import has_sanitizer, is_sanitized
 from seatrial.stress.suites.model import Case, Invocation, Listing
 from seatrial.text.preparations import preparations
 
+DEADLINE_WORK_S: Final = 300  # No schedule may work for longer.
 LISTING_TIMEOUT_S: Final = 300
 COVERAGE_TIMEOUT_S: Final = 3600
 PYTEST_USAGE_ERROR: Final = 4
@@ -99,12 +100,12 @@ class Runner:
         self._reader = Reader(self.command, rules.fail_on, test=case.name if case.is_one_test else "")
         self._cancel = cancel
         self._keep: Sequence[str] = ()
-        self._work_s_max = math.inf
+        self._work_s_max: float = DEADLINE_WORK_S
 
     def bounded(self, work_s_max: float, keep: Sequence[str] = ()) -> Runner:
         """Return a runner that raises TooCostly after this much work, and copies the files `keep` to the host."""
         bounded = copy.copy(self)
-        bounded._work_s_max, bounded._keep = work_s_max, keep
+        bounded._work_s_max, bounded._keep = min(work_s_max, DEADLINE_WORK_S), keep
         return bounded
 
     def command_until(self, limit_s: float) -> Command:
@@ -162,10 +163,14 @@ class Reader:
         if outcome.ending in (Ending.DEADLOCK, Ending.TIMEOUT):
             failures.append(of_running_test(_hang_in(outcome), plain(output)))
         if self._test:
-            failures = distinct(replace(failure, test=self._test) for failure in failures)
+            failures = distinct(as_failure_of(self._test, failure) for failure in failures)
             if not failures and reading.ran != 0:  # The exit status decides, whatever the test has printed.
                 reading = replace(reading, passed=(reading.passed or frozenset()) | {self._test})
-        return replace(reading, failures=tuple(failures))
+        is_unread = outcome.execution.omits_output and not failures and self._may_fail_by_output(outcome)
+        return replace(reading, failures=tuple(failures), is_incomplete=is_unread)
+
+    def _may_fail_by_output(self, outcome: Outcome) -> bool:
+        return self._pattern is not None or self._has_sanitizer(outcome, Sanitizer.UNDEFINED_BEHAVIOR)
 
     def _has_sanitizer(self, outcome: Outcome, sanitizer: Sanitizer) -> bool:
         """A native run does not report its programs. Its own program and the engine's earlier runs then decide."""

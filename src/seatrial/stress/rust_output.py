@@ -30,16 +30,16 @@ RETURNED_ERROR: Final = re.compile(
 MISSING_PANIC: Final = re.compile(r"^note: ((?:test did not panic|panic did not contain).*(?:\n +.*)*)", re.MULTILINE)
 
 
-def passed_tests(output: str) -> frozenset[str] | None:
+def passed_tests(output: str) -> list[str] | None:
     """Return the names of the tests that have passed, or None if the output is not one that names them."""
     if not START.search(output):
         return None
     results = TEST_LINE.findall(output)
     if not SUMMARY.search(output):
-        return frozenset(name for name, result in results if result == "ok")
+        return [name for name, result in results if result == "ok"]
     # With --nocapture, the output of a test comes between its name and its result.
-    finished = {name for name, result in results if result != "ignored"}
-    return frozenset(finished - set(_failed_names(output))) if results else None
+    failed = set(_failed_names(output))
+    return [name for name, result in results if result != "ignored" and name not in failed] if results else None
 
 
 def failed_tests(output: str) -> Iterator[Failure]:

@@ -1,4 +1,4 @@
-"""Runs the schedules of a suite on several workers, until the agenda is empty or the time has ended.
+"""Runs the schedules of a suite on several workers, until the agenda is empty or the time limit is reached.
 
 Invariant: only the main thread changes the agenda, and no run outlives `Session.run`.
 """
@@ -21,7 +21,8 @@ from seatrial.errors import CannotRunHere
 from seatrial.exit_status import INTERRUPTED
 from seatrial.stress import hangs
 from seatrial.stress.agenda import Agenda, FollowUp, Scheduled, Task
-from seatrial.stress.controls import Moment, run_controls
+from seatrial.stress.controls import Moment, has_due_control, run_controls
+from seatrial.stress.estimates import remaining_s
 from seatrial.stress.follow_up import follow_up
 from seatrial.stress.observations import judge_tracks, judged_failures, judgement_of
 from seatrial.stress.present.reasons import End
@@ -30,6 +31,7 @@ from seatrial.stress.result import StressResult
 from seatrial.stress.runs import Cancelled, Rules, Run, Runner, TooCostly
 from seatrial.stress.settings import Settings
 from seatrial.stress.storing import Store
+from seatrial.stress.suites.go_subtests import subtests_of
 from seatrial.stress.suites.model import Case, Program, Suite
 from seatrial.stress.tracks import Inquiry, ProgramTracks, Source, Track
 from seatrial.text.display import Display
@@ -75,13 +77,20 @@ class Session:
             whole = self._track_of(program.whole, rules, max(window, self._settings.jobs))
         return ProgramTracks(tracks, whole, program.neighbours)
 
-    def _track_of(self, case: Case, rules: Rules, window: int) -> Track:
+    def _track_of(self, case: Case, rules: Rules, window: int, test: Track | None = None) -> Track:
         settings = self._settings
-        seed = Rng(settings.seed).child(f"{case.group}/{case.name}").seed >> 12  # JSON keeps 53 bits.
+        seed = Rng(settings.seed).child(f"{case.group}/{case.title}").seed >> 12  # JSON keeps 53 bits.
         runner = Runner(case, rules, self._cancel, limit_s=hangs.timeout_of(case, rules))
         source = self._source_for(Planner(seed))
         return Track(
-            case, runner, source, main_phase=settings.main_phase, window=window, keeps_sample=settings.keeps_output
+            case,
+            runner,
+            source,
+            main_phase=settings.main_phase,
+            window=window,
+            max_delay_ns=settings.max_delay_ns,
+            keeps_sample=settings.keeps_output and not test,
+            test=test,
         )
 
     def run(self, command: Sequence[str]) -> StressResult:
@@ -108,7 +117,7 @@ class Session:
         return preparations.clock_s() - self._began_s
 
     def _work(self, pool: ThreadPoolExecutor) -> None:
-        while (now_s := self._spent_s) < self._agenda.ends_s:
+        while (now_s := self._spent_s) < self._settings.time_limit_s:
             while len(self._running) < self._settings.jobs and (task := self._agenda.next_task(now_s)):
                 self._running[pool.submit(self._perform, task)] = task
             if not self._running or (self._agenda.has_failed_fast and not self._agenda.open_suspects):
@@ -124,7 +133,8 @@ class Session:
             follow_up(task.inquiry)
         else:
             run_controls(task.inquiry, Moment.AFTER_OTHER_TESTS)
-        self._keep(task.inquiry)
+        if not has_due_control(task.inquiry, Moment.AFTER_OTHER_TESTS):
+            self._keep(task.inquiry)
         return None
 
     def _run_scheduled(self, task: Scheduled) -> Run:
@@ -169,11 +179,20 @@ class Session:
                     continue
                 raise
             if not isinstance(task, Scheduled):
-                self._agenda.end_controls(task, self._spent_s)
+                self._agenda.end_controls(task)
             elif run is None:
                 self._agenda.put_off(task)
             else:
                 self._agenda.add_run(task, run)
+                if task.drawn.number == 0 and not self._settings.sought:
+                    self._split(task.drawn.track)
+
+    def _split(self, track: Track) -> None:
+        """Let the subtests of a large concurrent test take turns too."""
+        cases = subtests_of(track.case, track.first.passes) if track.source.is_concurrent else []
+        subtests = [self._track_of(case, self._settings.rules, 1, track.test) for case in cases]
+        track.test.subtests += subtests
+        self._agenda.add_subtests(subtests)
 
     def _keep_the_rest(self, pool: ThreadPoolExecutor) -> None:
         """Store the failures whose follow-up was cut. That takes one more run of each."""
@@ -194,22 +213,29 @@ class Session:
 
     def _status(self) -> str:
         tracks = self._tracks
-        parts = [plural(sum(track.schedules for track in tracks), "schedule")]
+        parts = [plural(sum(one.schedules for track in tracks for one in (track, *track.subtests)), "schedule")]
         if len(tracks) > 1:
             parts.append(f"{sum(track.schedules > 0 for track in tracks):,} of {len(tracks):,} tests")
-        if suspects := sum(bool(track.suspects) for track in tracks):
+        if suspects := sum(bool(track.all_suspects) for track in tracks):
             parts.append(plural(suspects, "suspect"))
-        if (left_s := self._agenda.ends_s - self._spent_s) < math.inf:
-            parts.append(f"{max(0, left_s):,.0f} s left")
+        parts += filter(None, [self._time_left()])
         oldest_task = next(iter(self._running.values()), None)
         return ", ".join(parts) + (f": {_activity_of(oldest_task)}" if oldest_task else "")
+
+    def _time_left(self) -> str:
+        settings = self._settings
+        left_s = min(settings.usual_s, settings.time_limit_s) - self._spent_s
+        round_s = remaining_s(self._tracks, 1, settings.jobs) if settings.usual_s < math.inf else 0
+        if left_s >= round_s:
+            return f"{left_s:,.0f} s left" if left_s < math.inf else ""
+        return f"at least {max(1, round_s):,.0f} s left in the first round"
 
 
 def _activity_of(task: Task) -> str:
     if not isinstance(task, Scheduled):
-        return f"examining {task.inquiry.track.case.name}"
+        return f"examining {task.inquiry.track.case.title}"
     drawn = task.drawn
-    return drawn.track.case.name + ("" if drawn.phase is drawn.track.main_phase else f" ({drawn.phase})")
+    return drawn.track.case.title + ("" if drawn.phase is drawn.track.main_phase else f" ({drawn.phase})")
 
 
 def _cpu_s() -> float:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import Final, Protocol
 
 from seatrial.stress.failures import Failure
 from seatrial.stress.reading import Reading
 from seatrial.stress.result import Phase
 from seatrial.stress.runs import Rules
+
+FURTHER_WORK_SHARE: Final = 0.9  # The rest of a time limit is left for the last failures' follow-up.
 
 
 class Sought(Protocol):
@@ -26,7 +28,10 @@ class Settings:
     """The options of `seatrial stress`.
 
     Attributes:
+        time_limit_s: The time at which everything ends.
+        usual_s: The time after which only the first round goes on.
         runs: The number of drawn schedules of each case.
+        slow: Whether every schedule after a case's first has delays.
         keeps_output: Whether to keep one run's output for each case.
         sought: If set, only this failure ends a session that `fails_fast`, only the schedules in which its test has
             passed count as `runs`, and no program runs whole for its own sake.
@@ -35,7 +40,9 @@ class Settings:
     seed: int
     jobs: int
     time_limit_s: float = math.inf
+    usual_s: float = math.inf
     runs: int | None = None
+    max_delay_ns: int = 0
     fails_fast: bool = False
     slow: bool = False
     together: bool = False
@@ -46,5 +53,9 @@ class Settings:
 
     @property
     def main_phase(self) -> Phase:
-        """The phase for which the user has asked. Only this one can cause UNKNOWN."""
+        """The phase of the first round."""
         return Phase.DELAYS if self.slow else Phase.ORDER
+
+    @property
+    def further_work_ends_s(self) -> float:
+        return min(self.usual_s, FURTHER_WORK_SHARE * self.time_limit_s)

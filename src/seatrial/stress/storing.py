@@ -3,7 +3,7 @@
 A stored failure is a directory of the engine (`engine/stored`) with three more files: `stress-finding.json`,
 `output.txt`, and the private `build-environment.json`.
 
-Invariant: only the private files hold the values of environment variables.
+Invariant: only the private files hold the values of inherited variables, and they are never in the scratch directory.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import shutil
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec import structs
@@ -23,34 +23,40 @@ from msgspec import structs
 from seatrial.engine.bundle import replay_warning, uncontrolled_instruction
 from seatrial.engine.explanation import Explanation, HeldAt
 from seatrial.engine.schedules import Schedule, Where
-from seatrial.engine.stored import RECORD, Record, Stored
+from seatrial.engine.stored import ENVIRONMENT, RECORD, Record, Stored, write_privately
 from seatrial.errors import CannotRunHere
+from seatrial.exit_status import explain
 from seatrial.frames import Frame
 from seatrial.inputs.files import read_settings
 from seatrial.stress import hangs
 from seatrial.stress.directories import FINDING, RESULT
+from seatrial.stress.failures import as_failure_of
 from seatrial.stress.go_output import GO_MAIN, started_tests
 from seatrial.stress.judging import Standing
-from seatrial.stress.reading import plain
+from seatrial.stress.reading import plain, qualified, read
 from seatrial.stress.result import FORMAT, Finding, Place, ShownHold, StressResult, StuckThreads
 from seatrial.stress.runs import Reader, Rules
 from seatrial.stress.sources import source_at
+from seatrial.stress.suites.discovery import command_in
 from seatrial.stress.suites.model import Invocation
 from seatrial.stress.tracks import Inquiry, Kept
 from seatrial.text.surrogates import decode_json, encode_json
 
 OUTPUT: Final = "output.txt"
 BUILD_ENVIRONMENT: Final = "build-environment.json"
-STORED_MAX: Final = 20  # Each one holds a copy of its program. As many conditional failures are stored besides.
+STORED_MAX: Final = 20  # Each one holds a copy of its program. As many doubted failures are stored besides.
 
 
 class Recipe(msgspec.Struct, frozen=True, kw_only=True):
     """How to build and run a test again.
 
     Attributes:
+        arguments: The user's command, with a leading `env NAME=VALUE`.
         case: The name of the case, which differs from the test's if several tests ran together.
-        tests: The number of tests that the case has run.
-        skipped: The number of those that it has skipped or expected to fail. Release 0.9.0 did not store it.
+        subtest: The subtest to which the case was narrowed, if any.
+        tests: The number of tests that the case has run, as its output counts them.
+        skipped: The number of those that it has skipped or expected to fail, if that is known.
+        namesakes: The number of the passing tests of the case that its output has given the failing test's name.
         started: The tests and subtests of Go that had started in the failing run, and do not skip themselves.
     """
 
@@ -65,12 +71,22 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True):
     tests: int = 1
     skipped: int | None = None
     started: tuple[str, ...] = ()
+    subtest: str = ""
+    namesakes: int = 0
+    max_delay_ns: int = 0
 
 
 class FindingFile(msgspec.Struct, frozen=True, kw_only=True):
     format: int = FORMAT
     finding: Finding
     recipe: Recipe
+
+
+class _Unpublished(NamedTuple):
+    """The parts of a stored failure that stay in memory until it is published."""
+
+    recipe: Recipe
+    environment: Mapping[str, str]
 
 
 class Store:
@@ -82,7 +98,7 @@ class Store:
         self._environment = environment
         self._numbers = itertools.count(1)
         self._numbers_by_standing = {standing: itertools.count(1) for standing in Standing}
-        self._recipes: dict[str, Recipe] = {}
+        self._unpublished: dict[str, _Unpublished] = {}
 
     def keep(self, inquiry: Inquiry, standing: Standing) -> Kept:
         """Name the places of a failure, and store its run. This may be called from several threads."""
@@ -96,27 +112,34 @@ class Store:
         try:
             command = track.runner.command_until(hangs.limit_to_store(track.runner, run, track.durations))
             # `verify` runs the stored program under new schedules, so it also needs the files of one that passes.
-            stored = Stored.create(directory, command, run.schedule, also=track.passing_schedule)
+            also = track.passing.schedule if track.passing else None
+            stored = Stored.create(directory, command, run.schedule, also, with_environment=False)
             if track.runner.read(stored.schedule, stored.outcome).failure_of(suspect.identity) is None:
                 note = "it did not fail again when it was stored; a file that it reads may have changed"
                 return replace(kept, notes=(note,))
             (directory / OUTPUT).write_bytes(stored.outcome.output)
-            _write_privately(directory / BUILD_ENVIRONMENT, encode_json(dict(self._environment)))
         except (OSError, ValueError, CannotRunHere) as error:
             return replace(kept, notes=(f"it could not be stored: {error}",))
-        case = track.case
-        self._recipes[str(directory)] = structs.replace(
+        self._unpublished[str(directory)] = _Unpublished(self._recipe_of(inquiry), command.environment)
+        warning = replay_warning(stored.outcome.execution.coverage.interpreters, uncontrolled_instruction())
+        return replace(kept, directory=directory, notes=(warning,) if warning else ())
+
+    def _recipe_of(self, inquiry: Inquiry) -> Recipe:
+        _, track, suspect = inquiry
+        case, failure = track.case, suspect.simplest.failure
+        usual = track.passing.reading if track.passing else track.first  # A failure may keep later tests from running.
+        return structs.replace(
             self._recipe,
             rules=track.runner.rules,
             case=case.name,
             is_one_test=case.is_one_test,
+            subtest=case.subtest,
             test_directory=os.path.relpath(case.invocation.directory, self._recipe.directory),
-            tests=track.tests,
-            skipped=track.first.skipped + track.first.expected_failures,
+            tests=usual.ran or 1,
+            skipped=usual.skipped + usual.expected_failures,
+            namesakes=usual.passes.count(qualified(failure.test_file, failure.subtest or failure.test)),
             started=_started_tests(inquiry),
         )
-        warning = replay_warning(stored.outcome.execution.coverage.interpreters, uncontrolled_instruction())
-        return replace(kept, directory=directory, notes=(warning,) if warning else ())
 
     def publish(self, result: StressResult, root: Path) -> StressResult:
         """Move the stored failures to `root`, write the result there, and return it with the new paths."""
@@ -128,28 +151,29 @@ class Store:
     def _publish(self, finding: Finding, directory: Path) -> Finding:
         if not finding.directory:
             return finding
+        recipe, environment = self._unpublished[finding.directory]
         shutil.move(finding.directory, directory)
+        write_privately(directory / ENVIRONMENT, json.dumps(environment))
+        write_privately(directory / BUILD_ENVIRONMENT, json.dumps(dict(self._environment)))
         moved = structs.replace(finding, directory=str(directory))
-        content = FindingFile(finding=moved, recipe=self._recipes[finding.directory])
+        content = FindingFile(finding=moved, recipe=recipe)
         (directory / FINDING).write_bytes(encode_json(content) + b"\n")
         return moved
 
 
-def unstored(result: StressResult, reason: str) -> StressResult:
+def unstored(result: StressResult, error: OSError) -> StressResult:
     """Return a result whose failures could not be published. Its verdict stands."""
-    note = f"it could not be stored: {reason}"
+    # A move between file systems collects the error of each file as text.
+    reason = error.args[0][0][-1] if isinstance(error, shutil.Error) else explain(error)
+    note = f"it could not be stored: {reason}; choose a directory with --out"
     result = _with_each_failure(result, lambda one: structs.replace(one, directory="", notes=(*one.notes, note)))
-    return structs.replace(result, directory="")
+    notes = result.notes if result.findings or result.doubted else (note, *result.notes)
+    return structs.replace(result, directory="", notes=notes)
 
 
 def _with_each_failure(result: StressResult, change: Callable[[Finding], Finding]) -> StressResult:
-    findings, conditional = tuple(map(change, result.findings)), tuple(map(change, result.conditional))
-    return structs.replace(result, findings=findings, conditional=conditional)
-
-
-def _write_privately(path: Path, content: bytes) -> None:
-    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-        file.write(content)
+    findings, doubted = tuple(map(change, result.findings)), tuple(map(change, result.doubted))
+    return structs.replace(result, findings=findings, doubted=doubted)
 
 
 def _started_tests(inquiry: Inquiry) -> tuple[str, ...]:
@@ -208,18 +232,22 @@ class StoredFailure:
             data = read_settings(path)
             if decode_json(data, _Header).format > FORMAT:
                 raise ValueError("it has a later format; upgrade Seatrial to read it")
-            content = decode_json(data, FindingFile)
+            content = _upgraded(decode_json(data, FindingFile))
         except (OSError, ValueError, msgspec.DecodeError) as error:
             raise ValueError(f"cannot read {path}: {error}") from error
         return cls(directory, structs.replace(content.finding, directory=str(directory)), content.recipe)
 
-    def schedule(self) -> Schedule:
-        """Return the stored schedule, for which the stored program is not needed. Raises ValueError."""
+    def record(self) -> Record:
+        """Return the stored command and schedule, for which the stored program is not needed. Raises ValueError."""
         path = self.directory / RECORD
         try:
-            recorded = msgspec.convert(json.loads(path.read_bytes()), Record).schedule
+            return msgspec.convert(json.loads(path.read_bytes()), Record)
         except (OSError, ValueError, RecursionError, msgspec.ValidationError) as error:
             raise ValueError(f"cannot read {path}: {error}") from error
+
+    def schedule(self) -> Schedule:
+        """Raises ValueError."""
+        recorded = self.record().schedule
         return Schedule(recorded.seed, recorded.holds)
 
     def reader_for(self, stored: Stored) -> Reader:
@@ -232,14 +260,42 @@ class StoredFailure:
 
         If its directory does not exist, as on another host, the command runs in the current one. Raises ValueError.
         """
-        path, stored = self.directory / BUILD_ENVIRONMENT, {}
+        directory = self.recipe.directory if Path(self.recipe.directory).is_dir() else str(Path.cwd())
+        variables = {**self.build_environment(), **environment, "PWD": directory}
+        return command_in(directory, self.recipe.arguments, variables)
+
+    def build_environment(self) -> dict[str, str]:
+        """Return the variables of the user's command, or none if their file was deleted. Raises ValueError."""
+        path = self.directory / BUILD_ENVIRONMENT
         try:
-            stored = decode_json(read_settings(path), dict[str, str]) if os.access(path, os.R_OK) else {}
+            return decode_json(read_settings(path), dict[str, str]) if os.access(path, os.R_OK) else {}
         except msgspec.DecodeError as error:
             raise ValueError(f"cannot read {path}: {error}") from error
-        directory = self.recipe.directory if Path(self.recipe.directory).is_dir() else str(Path.cwd())
-        variables = {**stored, **environment, "PWD": directory}
-        return Invocation(arguments=self.recipe.arguments, directory=directory, environment=variables)
+
+
+def _upgraded(content: FindingFile) -> FindingFile:
+    """Return a file of any format in today's.
+
+    Format 1 tried delays of up to 500 ms each, and has the file and the inner name of its test only in its output.
+    Release 0.9.0 did not store the place and the subtest either, nor the number of skipped tests.
+    """
+    if content.format == FORMAT:
+        return content
+    finding, recipe = content.finding, content.recipe
+    failures = read(finding.output, 1, str(Path(recipe.directory, recipe.test_directory))).failures
+    if recipe.is_one_test:
+        failures = tuple(as_failure_of(recipe.case, failure) for failure in failures)
+    alike = [one for one in failures if one.symptom is finding.symptom or finding.symptom.is_hang]
+    alike.sort(key=lambda failure: failure.location != finding.place)
+    if failure := next((one for one in alike if one.test in ("", finding.test)), None):
+        lacks_place = recipe.skipped is None and not finding.symptom.is_hang
+        finding = structs.replace(
+            finding,
+            test_file=failure.test_file,
+            subtest=finding.subtest or failure.subtest,
+            place=failure.location if lacks_place else finding.place,
+        )
+    return FindingFile(finding=finding, recipe=structs.replace(recipe, max_delay_ns=500_000_000))
 
 
 class _Header(msgspec.Struct):

@@ -1,7 +1,6 @@
 """Records what the schedules of each case have shown.
 
-Invariant: within a phase, a case's schedules depend only on its seed and its `window`, and not on the order in which
-runs end.
+Invariant: a case's schedules depend only on its seed and its `window`, and not on the order in which runs end.
 """
 
 from __future__ import annotations
@@ -13,7 +12,8 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
 from seatrial.engine.command import Outcome, omits_leak_check
-from seatrial.engine.schedules import Hold, Schedule
+from seatrial.engine.schedules import Schedule
+from seatrial.stress.delays import delayed_schedule
 from seatrial.stress.evidence import CONTROL_SCHEDULES
 from seatrial.stress.failures import Failure, Identity
 from seatrial.stress.hangs import Durations
@@ -24,6 +24,9 @@ from seatrial.stress.suites.model import Case
 
 # Each failure costs a follow-up, and a message with random words would make a new one in every schedule.
 FAILURES_PER_TEST_MAX: Final = 4
+AMPLE_SCHEDULES: Final = 8  # Cheap concurrent tests get this many before any further work, and these have no delays.
+DELAY_PERIOD: Final = 3  # Delays in every schedule would lose the rarest races of order.
+SUBTEST_CONTROL_SCHEDULES: Final = 2  # A subtest that fails so often alone fails in the schedules of its test too.
 
 
 class Source(Protocol):
@@ -44,6 +47,11 @@ class Sighting(NamedTuple):
 
     failure: Failure
     run: Run
+
+
+class Passing(NamedTuple):
+    schedule: Schedule
+    reading: Reading
 
 
 class Comparison(NamedTuple):
@@ -89,7 +97,6 @@ class Effort:
 
     started: int = 0
     ended: int = 0
-    wall_s: float = 0
     failed: Counter[Identity] = field(default_factory=Counter)
 
 
@@ -108,10 +115,14 @@ class Track:
     """The record of one case.
 
     Attributes:
-        main_phase: The phase for which the user has asked.
+        main_phase: The phase of its first schedules.
+        test: The record of the test, if the case is one of its subtests, and otherwise this record.
+        subtests: The records of a test's subtests at any depth.
+        all_suspects: The failures of a test and of those subtests, in the order of their occurrence.
         limit: The limit of the engine that a schedule of the main phase has met. `later_limit` is that of any other.
         unheld: The readings of the first schedules without holds, and of each later one with other failures.
         harmless: The refused calls of the runs that have passed.
+        passing: The first run that has passed.
         native: The run without the engine, which all of the case's failures share.
         sample: The first run, if it was asked to be kept.
         durations: Those of all runs so far. A drawn schedule gets only those that its source has learned.
@@ -119,13 +130,26 @@ class Track:
     """
 
     def __init__(
-        self, case: Case, runner: Runner, source: Source, *, main_phase: Phase, window: int, keeps_sample: bool = False
+        self,
+        case: Case,
+        runner: Runner,
+        source: Source,
+        *,
+        main_phase: Phase,
+        window: int,
+        max_delay_ns: int = 0,
+        keeps_sample: bool = False,
+        test: Track | None = None,
     ) -> None:
         self.case = case
         self.runner = runner
         self.source = source
         self.main_phase = main_phase
+        self.test: Track = test or self
+        self.subtests: list[Track] = []
+        self.all_suspects: tuple[tuple[Track, Suspect], ...] = ()
         self._window = window
+        self._max_delay_ns = max_delay_ns
         self._keeps_sample = keeps_sample
         self._unlearned: dict[int, Run] = {}
         self._learned = 0
@@ -134,13 +158,12 @@ class Track:
         self.started = self.schedules = self.held = 0
         self.wall_s = self.virtual_s = self.cut_s = self.cut_wall_s = 0.0
         self.first = Reading(ran=0, skipped=case.skipped_by_set_up) if case.skipped_by_set_up else Reading()
-        self.is_costly = self.omits_leak_check = False
-        self.can_be_delayed = True
+        self.is_costly = self.has_exceeded_deadline = self.omits_leak_check = self.has_unread_output = False
         self.last_line = self.limit = self.later_limit = ""
         self.suspects: tuple[Suspect, ...] = ()
         self.unheld: list[Reading] = []
         self.harmless: set[str] = set()
-        self.passing_schedule: Schedule | None = None
+        self.passing: Passing | None = None
         self.native: Run | None = None
         self.sample: Run | None = None
 
@@ -160,31 +183,51 @@ class Track:
 
     @property
     def ran_no_test(self) -> bool:
-        return self.first.ran == 0 and not self.suspects
+        """Whether the case has skipped itself. A subtest may also have another name in each run."""
+        is_missing = self.is_subtest and self.schedules > 0 and self.case.subtest not in self.first.passes
+        return (self.first.ran == 0 or is_missing) and not self.suspects
 
     @property
     def cannot_be_tested(self) -> bool:
-        first = self.first
-        return bool(self.case.obstacle or self.limit or first.usage_error or first.cached_result or self.ran_no_test)
+        is_rejected = self.first.usage_error or self.first.cached_result or self.ran_no_test
+        return bool(self.case.obstacle or self.limit or self.has_exceeded_deadline or is_rejected)
+
+    @property
+    def is_subtest(self) -> bool:
+        return self.test is not self
+
+    @property
+    def may_be_concurrent(self) -> bool:
+        return self.source.is_concurrent or not self.schedules
+
+    @property
+    def lacks_holds(self) -> bool:
+        return self.source.is_concurrent and not self.held
+
+    @property
+    def control_schedules(self) -> int:
+        """The number of the schedules without holds after which a failure counts as constant."""
+        return SUBTEST_CONTROL_SCHEDULES if self.is_subtest else CONTROL_SCHEDULES
 
     @property
     def schedule_s(self) -> float:
         """The mean real time of a schedule."""
         return self.wall_s / max(1, self.schedules)
 
-    def begin(self, phase: Phase, delay_ns: int = 0) -> Drawn:
-        """Draw the next schedule, with delays of up to `delay_ns` if it can have any. The track must be ready."""
+    def begin(self) -> Drawn:
+        """Draw the next schedule. The track must be ready."""
         self._learn(self._needed)
-        schedule = self.source.next_delayed(delay_ns) if delay_ns and self.started else None
-        if delay_ns and self.started:
-            self.can_be_delayed = schedule is not None
-        phase = phase if schedule or phase is not Phase.DELAYS else self.main_phase
-        return self._begun(phase, schedule or self.source.next())
+        turn = self.efforts[Phase.DELAYS].started
+        if self._is_delay_due and (delayed := delayed_schedule(self.source.next_delayed, turn, self._max_delay_ns)):
+            return self._begun(Phase.DELAYS, delayed)
+        return self._begun(self.main_phase, self.source.next())
 
-    def begin_with(self, holds: tuple[Hold, ...]) -> Drawn:
-        """Draw the seed of the next schedule, which has the given holds. The track must be ready."""
-        self._learn(self._needed)
-        return self._begun(self.main_phase, Schedule(self.source.next().seed, holds))
+    @property
+    def _is_delay_due(self) -> bool:
+        if not self._max_delay_ns or not self.started or self.later_limit:
+            return False
+        is_its_turn = self.started >= AMPLE_SCHEDULES and (self.started - AMPLE_SCHEDULES) % DELAY_PERIOD == 0
+        return is_its_turn or self.main_phase is Phase.DELAYS
 
     def _begun(self, phase: Phase, schedule: Schedule) -> Drawn:
         self.started += 1
@@ -204,7 +247,6 @@ class Track:
         effort = self.efforts[drawn.phase]
         self._unlearned[drawn.number] = run
         self.wall_s += run.wall_s
-        effort.wall_s += run.wall_s
         if drawn.number == 0:
             self._add_first(run)
         if run.met_limit:
@@ -215,6 +257,7 @@ class Track:
         effort.ended += 1
         self.held += bool(run.schedule.holds)
         self.virtual_s += run.virtual_s
+        self.has_unread_output |= run.reading.is_incomplete
         self.observe(run)
         if not run.reading.failures and not self.last_line and not self.case.group:
             self.last_line = "".join(last_lines(run.outcome.output.decode(errors="replace"), 1))
@@ -225,6 +268,7 @@ class Track:
                 sighting = Sighting(failure, run)
                 # A follow-up may be reading the old tuple.
                 self.suspects += (Suspect(first=sighting, phase=drawn.phase, simplest=sighting),)
+        self.test.all_suspects += tuple((self, suspect) for suspect in self.suspects[known:])
         return list(self.suspects[known:])
 
     def _add_first(self, run: Run) -> None:
@@ -235,7 +279,7 @@ class Track:
         self._learn(1)  # Every later schedule is based on this one, and the agenda needs to know its concurrency.
 
     def _is_new(self, failure: Failure, run: Run) -> bool:
-        """A failure that was known only with a delay is new without one, because only then may it count."""
+        """A failure that was known only with a delay is new without one, because no slow machine is then needed."""
         known = [
             suspect.identity
             for suspect in self.suspects
@@ -261,10 +305,10 @@ class Track:
         self.durations = self.durations.after(run)
         if not run.reading.failures:
             self.harmless.update(run.outcome.refused)
-            self.passing_schedule = self.passing_schedule or run.schedule
+            self.passing = self.passing or Passing(run.schedule, run.reading)
         if run.schedule.holds:
             return
-        if len(self.unheld) < CONTROL_SCHEDULES or _identities(run.reading) not in map(_identities, self.unheld):
+        if len(self.unheld) < self.control_schedules or _identities(run.reading) not in map(_identities, self.unheld):
             self.unheld.append(run.reading)
 
 

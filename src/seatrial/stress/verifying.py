@@ -1,7 +1,8 @@
 """Decides whether today's build has fixed a stored failure.
 
-It runs the stored schedule on today's files, measures the rate of the failure on the stored program, and then runs as
-many new schedules of today's build as that rate calls for. Some further ones hold where the stored one did.
+It runs the stored schedule on today's files, measures the rate of the failure on the stored program with today's
+variables, and then runs as many new schedules of today's build as that rate calls for. Some further ones hold where the
+stored one did.
 """
 
 from __future__ import annotations
@@ -19,11 +20,12 @@ import msgspec
 from msgspec import structs
 
 from seatrial.engine.command import Outcome
-from seatrial.engine.schedules import DELAYS_NS, Hold, Planner, Schedule
+from seatrial.engine.schedules import Hold, Planner, Schedule
 from seatrial.frames import Frame
 from seatrial.stress import rates
-from seatrial.stress.measuring import Measurement, NoStoredProgram
-from seatrial.stress.present.reasons import as_option
+from seatrial.stress.delays import total_delay_ns
+from seatrial.stress.measuring import Measurement, NoStoredProgram, changed_variables
+from seatrial.stress.present.reasons import as_option, listed
 from seatrial.stress.present.wording import describe_delay, describe_hold, describe_rate
 from seatrial.stress.recognizing import Watch
 from seatrial.stress.result import Finding, Need, Rate, ShownHold, StressResult
@@ -32,7 +34,8 @@ from seatrial.stress.session import Session
 from seatrial.stress.settings import Settings
 from seatrial.stress.sources import lines_with
 from seatrial.stress.storing import Store, StoredFailure
-from seatrial.stress.suites.discovery import suite_of
+from seatrial.stress.suites import ctest_tests, go_subtests
+from seatrial.stress.suites.discovery import Kind, kind_of, suite_of
 from seatrial.stress.suites.model import CannotStress, Case, Invocation, Program, Suite
 from seatrial.stress.tracks import Source
 from seatrial.text.display import Display
@@ -40,8 +43,8 @@ from seatrial.text.preparations import preparations
 from seatrial.text.wording import plural
 
 FOCUSED_SCHEDULES: Final = 30
-LONG_DELAY_NS: Final = 10_000_000_000
-LONG_DELAY_SCHEDULES: Final = 16
+PASSES_MAX: Final = 500  # If the stored program passes so often with other variables, it no longer fails.
+PASSES_FACTOR: Final = 4  # A rare failure gets this many times the schedules that its stored counts call for.
 MEASURING_SHARE: Final = 0.35  # Today's build needs about twice as many schedules as the stored program.
 SPARE_TIME_FACTOR: Final = 1.5
 
@@ -63,6 +66,7 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
         failures: The failures of today's build, including those of other tests that ran together with this one.
         measured: The failures of the stored program in new schedules. It has none if the stored counts were used.
         sufficient_budget_s: An estimate of the time that an answer needs, or 0 if time was not lacking.
+        max_delay_ms: The longest delay that was tried, or 0 if the failure has needed none.
     """
 
     title: str
@@ -74,6 +78,7 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
     failures: tuple[Finding, ...] = ()
     measured: Rate = Rate()
     sufficient_budget_s: float = 0
+    max_delay_ms: float = 0
 
 
 class Focus:
@@ -136,22 +141,27 @@ class Baseline:
     Attributes:
         needed: The number of drawn schedules that must pass, or None if the stored program has not failed in time.
         unmeasured: Why the stored program could not be run, or "" if `rate` was measured on it.
+        changed: The names of the variables that differ from the stored ones.
+        no_longer_fails: Whether the stored program has passed so often with those that more time would not help.
     """
 
     rate: Rate
     needed: int | None
     wall_s: float = 0
     unmeasured: str = ""
+    changed: Sequence[str] = ()
+    no_longer_fails: bool = False
 
     def describe(self) -> str:
         counts = f"{self.rate.failed:,} of {plural(self.rate.schedules, 'schedule')}"
         if self.unmeasured:
             return f"before, it failed in {counts}. These stored counts may overstate its rate, but {self.unmeasured}"
-        return f"the stored program failed in {counts} with new seeds"
+        variables = f" and today's values of {listed(self.changed)}" if self.changed and not self.rate.failed else ""
+        return f"the stored program failed in {counts} with new seeds{variables}"
 
 
 class Verifier:
-    """The verification of one failure. `command` builds today's tests."""
+    """The verification of one failure. `command` builds today's tests. Its methods raise ValueError."""
 
     def __init__(
         self, failure: StoredFailure, command: Invocation, settings: Settings, store: Store, progress: Display
@@ -159,7 +169,10 @@ class Verifier:
         self._failure = failure
         self._command = command
         is_slow = failure.finding.needs is Need.DELAY
-        self._settings = replace(settings, slow=is_slow, fails_fast=True, keeps_coverage=False)
+        max_delay_ns = max(failure.recipe.max_delay_ns, total_delay_ns(failure.schedule())) if is_slow else 0
+        self._settings = replace(
+            settings, slow=is_slow, max_delay_ns=max_delay_ns, fails_fast=True, keeps_coverage=False
+        )
         self._store = store
         self._progress = progress
         self._end_s = math.inf
@@ -169,10 +182,12 @@ class Verifier:
         finding, schedule = self._failure.finding, self._failure.schedule()
         built = self._build(scratch)
         if built is None:
-            return self._answer(Answer.CANNOT_TELL, "the command no longer has a test of this name"), None
+            where = f" in {finding.group}" if finding.group else ""
+            return self._answer(Answer.CANNOT_TELL, f"the command no longer has a test of this name{where}"), None
         case, program = built
         # Only the stored test runs. The others of its program are its neighbours, which a control may need.
-        case = case if case.group else replace(case, invocation=_naming_passed_tests(case.invocation))
+        case = _naming_passed_tests(case, finding)
+        case = go_subtests.narrowed(case, self._failure.recipe.subtest) if self._failure.recipe.subtest else case
         program = replace(program, cases=[case], neighbours=len(program.cases) - 1)
         self._end_s = preparations.clock_s() + self._settings.time_limit_s
         watch = Watch(finding, self._failure.recipe, case.invocation.directory)
@@ -180,39 +195,22 @@ class Verifier:
         if early := self._answer_of_stored_schedule(first, session, watch):
             return early, first
         baseline = self._baseline(allow_code=allow_code)
-        places = self._places(case, DELAYS_NS[-1])
+        places = [(_frame_of(shown, case), hold) for shown, hold in zip(finding.holds, schedule.holds, strict=False)]
         needed = baseline.needed and baseline.needed + (FOCUSED_SCHEDULES if places else 0)
         if needed:
             self._progress.note(f"{finding.test}: {baseline.describe()}, so {needed:,} must pass")
         watch = Watch(finding, self._failure.recipe, case.invocation.directory)
-        runs = needed or rates.schedules_in_all(baseline.rate)
+        runs = needed or (rates.SCHEDULES_MIN if baseline.no_longer_fails else rates.schedules_in_all(baseline.rate))
         result, session = self._stress(program, watch, runs, lambda planner: Focus(planner, places=places))
         source = session.programs[0].tracks[0].source
         held = source.held if isinstance(source, Focus) else 0
         verification = self._answer_of_new_schedules(result, watch, baseline, needed, held)
-        if verification.answer is Answer.FIXED and self._settings.slow:
-            evidence = verification.evidence + self._effect_of_long_delay(program)
-            verification = structs.replace(verification, evidence=evidence)
         measured = Rate() if baseline.unmeasured else baseline.rate
         verification = structs.replace(verification, schedules=result.schedules, held=held, measured=measured)
         return verification, first if first.findings and not result.findings else result
 
-    def _places(self, case: Case, delay_ns: int) -> list[tuple[Frame | None, Hold]]:
-        """Return today's place of each stored hold. A fix may only have raised the delay, so delays get this length."""
-        pairs = zip(self._failure.finding.holds, self._failure.schedule().holds, strict=False)
-        return [(_frame_of(shown, case), _lengthened(hold, delay_ns)) for shown, hold in pairs]
-
-    def _effect_of_long_delay(self, program: Program) -> str:
-        """A sound test may have a long timeout too, so this changes no answer. It shows a sleep that is only longer."""
-        (case,) = program.cases
-        watch = Watch(self._failure.finding, self._failure.recipe, case.invocation.directory)
-        places = self._places(case, LONG_DELAY_NS)
-        result, _ = self._stress(program, watch, LONG_DELAY_SCHEDULES, lambda planner: Focus(planner, places=places))
-        recurred = next(filter(watch.matches_finding, result.findings), None)
-        return self._change_of_delay(recurred) if recurred else ""
-
     def _build(self, scratch: Path) -> tuple[Case, Program] | None:
-        """Build the command, and return the case of the failure. A runner has known its program by another group."""
+        """Build the command, and return the case of the failure."""
         recipe = self._failure.recipe
         directory = os.path.realpath(Path(self._command.directory, recipe.test_directory))
 
@@ -223,12 +221,23 @@ class Verifier:
         suite = suite_of(
             self._command, scratch, together=together, list_with=list_natively, progress=self._progress, wants=wants
         )
-        named = [(case, one) for one in suite.programs for case in one.cases if case.name == recipe.case]
+        cases = [(case, program) for program in suite.programs for case in program.cases]
+        group = self._todays_group(suite)
+        named = [(case, program) for case, program in cases if case.name == recipe.case and case.group in (group, "")]
         if not named and suite.build_output:
             raise CannotStress("the build failed", suite.build_output)
         if not named:  # If the program cannot start or has not listed its tests, it is the only case.
-            named = [(case, one) for one in suite.programs for case in one.cases if case.obstacle]
-        return min(named, key=lambda pair: pair[0].group != self._failure.finding.group, default=None)
+            named = [(case, program) for case, program in cases if case.obstacle]
+        return next(iter(named), None)
+
+    def _todays_group(self, suite: Suite) -> str:
+        """Below a runner, a program had another group. Cargo's groups also change with the programs that it builds."""
+        name = Path(self._failure.record().command.arguments[0]).name
+        if kind_of(self._command) in (Kind.GO_TEST, Kind.CARGO_TEST):
+            for case in (program.whole or program.cases[0] for program in suite.programs):
+                if Path(case.invocation.arguments[0]).name == name:
+                    return case.group
+        return self._failure.finding.group
 
     def _stress(
         self, program: Program, watch: Watch, runs: int, source_for: Callable[[Planner], Source]
@@ -244,8 +253,11 @@ class Verifier:
         settings = replace(self._settings, seed=self._settings.seed + 1, time_limit_s=limit_s)
         discovered = Rate(finding.failed, finding.schedules)
         needed_by_counts = rates.schedules_needed_by_counts(discovered)
+        variables = changed_variables(self._failure, self._command.environment)
+        passes_max = max(PASSES_MAX, PASSES_FACTOR * needed_by_counts) if variables else math.inf
         try:
-            rate = Measurement(self._failure, settings, self._progress, allow_code=allow_code).run()
+            measurement = Measurement(self._failure, variables, settings, self._progress, allow_code=allow_code)
+            rate = measurement.run(passes_max)
         except NoStoredProgram as reason:
             return Baseline(rate=discovered, needed=needed_by_counts, unmeasured=str(reason))
         # A file that the bundle lacks can make the stored program fail more often than the real one did.
@@ -253,11 +265,23 @@ class Verifier:
             return Baseline(rate=discovered, needed=needed_by_counts, unmeasured="the stored program never passes")
         needed = rates.schedules_needed(rate)
         wall_s = preparations.clock_s() - began_s
-        return Baseline(rate=rate, needed=needed and max(needed, needed_by_counts), wall_s=wall_s)
+        return Baseline(
+            rate=rate,
+            needed=needed and max(needed, needed_by_counts),
+            wall_s=wall_s,
+            changed=sorted(variables),
+            no_longer_fails=not rate.failed and rate.schedules >= passes_max,
+        )
 
     def _answer(self, answer: Answer, evidence: str) -> Verification:
-        tested = f"{shlex.join(self._command.arguments)} in {self._command.directory}"
-        return Verification(title=self._failure.finding.test, answer=answer, evidence=evidence, tested=tested)
+        tested = f"{shlex.join(self._failure.recipe.arguments)} in {self._command.directory}"
+        return Verification(
+            title=self._failure.finding.test,
+            answer=answer,
+            evidence=evidence,
+            tested=tested,
+            max_delay_ms=self._settings.max_delay_ns / 1e6,
+        )
 
     def _answer_of_stored_schedule(self, result: StressResult, session: Session, watch: Watch) -> Verification | None:
         track = session.programs[0].tracks[0]
@@ -290,6 +314,9 @@ class Verifier:
         if result.findings and watch.passes < result.schedules / 2:
             evidence = "it did not recur, but another failure has ended most schedules, and may hide it"
             return self._answer(Answer.CANNOT_TELL, evidence)
+        if baseline.no_longer_fails:
+            evidence = f"{baseline.describe()}, so a pass shows nothing; restore the variables with which it has failed"
+            return self._answer(Answer.CANNOT_TELL, evidence)
         budget_s = _sufficient_budget_s(baseline, needed or 0, watch.passes, result.wall_s)
         passed = f"{watch.passes:,} of the {needed:,} schedules needed" if needed else plural(watch.passes, "schedule")
         time_needed = f"an answer needs {'about' if needed else 'at least'} --budget {as_option(budget_s)}"
@@ -298,12 +325,11 @@ class Verifier:
 
     def _describe_holds(self, held: int) -> str:
         holds = self._failure.finding.holds
-        delays = f" with delays of up to {describe_delay(DELAYS_NS[-1] / 1e6)}" if self._settings.slow else ""
         if not holds:
             return ""
         if held:
-            return f"{delays}, {held} of them with a hold at the same {'places' if len(holds) > 1 else 'place'}"
-        return f"{delays}; the hold {describe_hold(holds[0])} is no longer reached"
+            return f", {held} of them with a hold at the same {'places' if len(holds) > 1 else 'place'}"
+        return f"; the hold {describe_hold(holds[0])} is no longer reached"
 
     def _change_of_delay(self, now: Finding) -> str:
         before_ms = self._failure.finding.delay_ms
@@ -313,10 +339,16 @@ class Verifier:
         return f"; the failure needs {needed_now} now, and needed {describe_delay(before_ms)} before"
 
 
-def _naming_passed_tests(invocation: Invocation) -> Invocation:
-    """Make pytest name the tests that pass, if the command runs it."""
+def _naming_passed_tests(case: Case, finding: Finding) -> Case:
+    """Make pytest name the tests that pass, and CTest show the output that names those inside one of its tests."""
+    if case.group not in ("", ctest_tests.GROUP):
+        return case
+    invocation = case.invocation
+    if finding.subtest and ctest_tests.runs_tests(invocation.arguments):
+        invocation = ctest_tests.with_flags(invocation, "-V")
     options = f"{invocation.environment.get('PYTEST_ADDOPTS', '')} -rpfE".strip()
-    return replace(invocation, environment={**invocation.environment, "PYTEST_ADDOPTS": options})
+    environment = {**invocation.environment, "PYTEST_ADDOPTS": options}
+    return replace(case, invocation=replace(invocation, environment=environment))
 
 
 def _reason_in(result: StressResult) -> str:
@@ -330,10 +362,6 @@ def _sufficient_budget_s(baseline: Baseline, needed: int, passes: int, wall_s: f
     schedules = needed if baseline.unmeasured else rates.schedules_in_all(baseline.rate) + FOCUSED_SCHEDULES
     schedules = max(schedules, math.ceil(needed / (1 - MEASURING_SHARE)))
     return SPARE_TIME_FACTOR * max(schedules * schedule_s, baseline.wall_s + wall_s)
-
-
-def _lengthened(hold: Hold, delay_ns: int) -> Hold:
-    return structs.replace(hold, duration_ns=max(hold.duration_ns, delay_ns)) if hold.is_slow else hold
 
 
 def _frame_of(hold: ShownHold, case: Case) -> Frame | None:

@@ -5,10 +5,15 @@ from __future__ import annotations
 import math
 import re
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 from seatrial.harness.trial.settings.table import BadTrial, parse_duration
 from seatrial.inputs.click_commands import Argument, Json, Option
+
+USUAL_S: Final = 60
+MAX_DELAY_S: Final = 0.1  # A container with a CPU quota can be stopped for this long.
+SLOW_MAX_DELAY_S: Final = 0.5
+MAX_DELAY_LIMIT_S: Final = 60  # Longer delays would look like hangs.
 
 
 def stress(
@@ -19,12 +24,20 @@ def stress(
     time_limit: Annotated[
         str | None,
         Option(
-            help="End within this time after the build. If costly tests were put off, their first schedules get up to "
-            "a sixth more. Default: 1m, or no limit with --runs."
+            help="End within this time after the build. Default: 1m, and as much longer as it takes to give each test "
+            "a schedule and each concurrent one a hold."
         ),
     ] = None,
     runs: Annotated[
-        int | None, Option(help="Draw at most this many schedules for each test, and add no later phase.")
+        int | None,
+        Option(help="Draw this many schedules for each test, or more until a concurrent one has had a hold."),
+    ] = None,
+    max_delay: Annotated[
+        str | None,
+        Option(
+            help="The longest time for which threads are stopped while timers go on, as on a slow machine. A failure "
+            "that needs no more counts. Default: 100ms, 500ms with --slow, and otherwise 0 with --runs."
+        ),
     ] = None,
     seed: Annotated[
         int | None, Option(help="The seed of all schedules. Default: a new seed, which is printed.")
@@ -33,12 +46,8 @@ def stress(
     fail_fast: Annotated[
         bool, Option("--fail-fast", "-x", help="End at the first failing test, once it is explained.")
     ] = False,
-    slow: Annotated[
-        bool, Option("--slow", help="Use delays from the start, as on a slow machine, and count their failures.")
-    ] = False,
-    together: Annotated[
-        bool, Option("--together", help="Run the tests of each program only together, and count their failures.")
-    ] = False,
+    slow: Annotated[bool, Option("--slow", help="Use delays in every schedule, and longer ones.")] = False,
+    together: Annotated[bool, Option("--together", help="Run the tests of each program only together.")] = False,
     timeout: Annotated[
         str | None,
         Option(
@@ -65,8 +74,8 @@ def stress(
     """Run your own tests under many repeatable thread schedules.
 
     The tests need no change. Each failure is shrunk to the lines at which a thread must wait, and stored for an exact
-    replay. The second half of the time adds delays, and runs the tests together. A failure that needs either is stored
-    too, but counts only with --slow or --together. The exit status is 0 for VALID, 1 for INVALID and 2 for UNKNOWN.
+    replay. Later schedules add delays, and run the tests together. Every failure that is shown counts.
+    The exit status is 0 for VALID, 1 for INVALID and 2 for UNKNOWN.
 
     Examples:
 
@@ -77,18 +86,33 @@ def stress(
     """
     if not command:
         raise BadTrial("give the command of your tests after --, as in `seatrial stress -- go test ./...`")
-    limit_s = parse_duration(time_limit) if time_limit is not None else 60 if runs is None else math.inf
+    limit_s = parse_duration(time_limit) if time_limit is not None else math.inf
     timeout_s = None if timeout is None else parse_duration(timeout)
     for name, value in (("time-limit", limit_s), ("timeout", timeout_s), ("runs", runs), ("jobs", jobs)):
         if value is not None and value <= 0:
             raise BadTrial(f"--{name} must be greater than 0")
+    default_delay_s = SLOW_MAX_DELAY_S if slow else 0 if runs else MAX_DELAY_S
+    max_delay_ns = round(1e9 * (default_delay_s if max_delay is None else parse_duration(max_delay)))
+    if slow and not max_delay_ns:
+        raise BadTrial("--slow needs delays; omit it, or give a --max-delay greater than 0")
+    if max_delay_ns > MAX_DELAY_LIMIT_S * 1e9:
+        raise BadTrial("--max-delay must be at most 1m; write a unit, as in 100ms")
     _require_pattern(fail_on)
     from seatrial.cli.stress_command import Outputs, settings_with, stress_command
     from seatrial.stress.runs import Rules
 
     rules = Rules(fail_on=fail_on, timeout_s=timeout_s)
     settings = settings_with(
-        seed, jobs, time_limit_s=limit_s, runs=runs, fails_fast=fail_fast, slow=slow, together=together, rules=rules
+        seed,
+        jobs,
+        time_limit_s=limit_s,
+        usual_s=USUAL_S if time_limit is None and runs is None else math.inf,
+        runs=runs,
+        max_delay_ns=max_delay_ns,
+        fails_fast=fail_fast,
+        slow=slow,
+        together=together,
+        rules=rules,
     )
     return stress_command(command, settings, Outputs(out=out, junit=junit, json=json, verbose=verbose, runner=runner))
 

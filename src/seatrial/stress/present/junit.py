@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Final
 from xml.etree import ElementTree
 
@@ -32,7 +33,8 @@ def format_junit(result: StressResult) -> bytes:
             _add(element, "failure", of_test[0].message, "\n\n".join(map(_details_of, of_test)))
             ElementTree.SubElement(element, "system-out").text = _text(of_test[0].output)
         if not findings:
-            _add_outcome(_add_case(suite, case.name, case.group, case.wall_s), case)
+            doubted = [failure for failure in result.doubted if failure.number in case.doubted]
+            _add_outcome(_add_case(suite, case.name, case.group, case.wall_s), case, doubted)
     if result.validity == "UNKNOWN" and suite.find("*/error") is None:
         _add(_add_case(suite, "run", "", 0), "error", result.reason, result.build_output)
     suite.set("tests", str(len(suite)))
@@ -47,9 +49,11 @@ def _add_case(suite: ElementTree.Element, name: str, group: str, time_s: float) 
     return ElementTree.SubElement(suite, "testcase", names, time=f"{time_s:.3f}")
 
 
-def _add_outcome(element: ElementTree.Element, case: CaseResult) -> None:
+def _add_outcome(element: ElementTree.Element, case: CaseResult, doubted: Sequence[Finding]) -> None:
     if case.state is State.UNKNOWN:
-        _add(element, "error", case.reason)
+        _add(element, "error", case.reason, "\n\n".join(map(_details_of, doubted)))
+        if doubted:
+            ElementTree.SubElement(element, "system-out").text = _text(doubted[0].output)
     elif case.state is State.SKIPPED:
         _add(element, "skipped", "the test skipped itself")
     else:

@@ -8,7 +8,15 @@ from enum import Enum
 from typing import Final
 
 from seatrial.inputs.durations import format_ms
-from seatrial.stress.evidence import CONTROL_SCHEDULES, Cause, ControlResult, Doubt, FailureEvidence, Seen
+from seatrial.stress.evidence import (
+    CONTROL_SCHEDULES,
+    HOLD_ATTEMPTS,
+    Cause,
+    ControlResult,
+    Doubt,
+    FailureEvidence,
+    Seen,
+)
 from seatrial.stress.failures import Failure
 from seatrial.text.screen import clipped
 
@@ -43,6 +51,10 @@ SENTENCES: Final = {
         "it may hang: one schedule was cut after {0} of virtual time, and the others took at most {1}; "
         "set --timeout between these"
     ),
+    Cause.DEADLINE: "one schedule had not ended after {0} of CPU time; set --timeout if it hangs, or leave it out",
+    Cause.OUTPUT_TOO_LONG: "it printed over 16 MiB, and the part that was not kept may report a failure",
+    Cause.CANNOT_BE_HELD: f"it is concurrent, but no thread could be held in {HOLD_ATTEMPTS} schedules",
+    Cause.NO_HOLD: "it is concurrent, and {ended} before it got a hold",
     Cause.NO_SCHEDULE: "{ended} before its first schedule did",
     Cause.NO_SCHEDULE_WITH_NEIGHBOURS: "it fails alone, and {ended} before its first schedule with its neighbours did",
 }
@@ -63,8 +75,8 @@ def describe_doubt(doubt: Doubt, end: End, failure: Failure | None = None) -> st
     )
     if doubt.cause is Cause.FAILS_ONLY_UNDER_ENGINE and doubt.subjects:
         sentence += f"; the engine lacks {listed(doubt.subjects)}"
-    if doubt.cause in (Cause.NO_SCHEDULE, Cause.NO_SCHEDULE_WITH_NEIGHBOURS) and end is End.USUAL:
-        sentence += "; raise --time-limit"
+    if doubt.cause in (Cause.NO_HOLD, Cause.NO_SCHEDULE, Cause.NO_SCHEDULE_WITH_NEIGHBOURS) and end is End.USUAL:
+        sentence += "; raise or omit --time-limit"
     return f"{sentence} ({quoted(failure.message)})" if failure else sentence
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
@@ -9,17 +10,17 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.stress import hangs
+from seatrial.stress.estimates import remaining_s
 from seatrial.stress.evidence import Cause, Seen
-from seatrial.stress.judging import JudgedCase, JudgedFailure, Standing, verdict_on
+from seatrial.stress.judging import JudgedCase, JudgedFailure, verdict_on
 from seatrial.stress.observations import judge_tracks, judged_failures, seen_in
-from seatrial.stress.phases import omitted_phases, sufficient_time_limit_s
-from seatrial.stress.present.reasons import End, describe_controls, describe_doubt, duration, listed
+from seatrial.stress.present.reasons import End, describe_controls, describe_doubt, duration, listed, quoted
 from seatrial.stress.reading import plain
-from seatrial.stress.result import CaseResult, Finding, Need, ProgramResult, Rate, State, StressResult, Symptom
+from seatrial.stress.result import CaseResult, Finding, Need, Phase, ProgramResult, Rate, State, StressResult, Symptom
 from seatrial.stress.settings import Settings
 from seatrial.stress.sources import source_at
 from seatrial.stress.suites.model import Suite
-from seatrial.stress.tracks import Inquiry, ProgramTracks, Track
+from seatrial.stress.tracks import AMPLE_SCHEDULES, Inquiry, ProgramTracks, Track
 from seatrial.text.wording import plural
 
 OUTPUT_BYTES: Final = 16_000
@@ -33,14 +34,16 @@ def result_of(
     """Return the result, apart from its command. `problem` is what has ended the session early, if anything."""
     judged = [judge_tracks(program) for program in programs]
     failures = [pair for program, one in zip(programs, judged, strict=True) for pair in judged_failures(program, one)]
-    reported = _numbered([(inquiry, one) for inquiry, one in failures if one.standing.is_reported])
-    counted = [(inquiry, finding) for inquiry, finding in reported if not finding.is_conditional]
+    reported = _numbered([(inquiry, one) for inquiry, one in failures if one.standing.is_reported], end)
     cases = []
     for program, judged_program in zip(programs, judged, strict=True):
-        cases += _cases_of(program, judged_program.cases, counted, end)
+        cases += _cases_of(program, judged_program.cases, reported, end)
     validity = verdict_on(judged, ended_early=bool(problem))
     suite.leave_out("leak check", sum(track.omits_leak_check for one in programs for track in one.tracks))
-    notes = [*suite.notes, *_notes_on_later_phases(programs, failures, end)]
+    notes = [*suite.notes, *_notes_on_limits(programs)]
+    tracks = [one for program in programs for track in program.tracks for one in (track, *track.subtests)]
+    least = _least_schedules(tracks) if end is not End.FAILED_FAST else None
+    lacks_schedules = least is not None and least < AMPLE_SCHEDULES
     if not settings.sought and end is End.USUAL:
         notes += _notes_on_whole_programs(programs)
     return StressResult(
@@ -50,18 +53,37 @@ def result_of(
         command=(),
         seed=settings.seed,
         slow=settings.slow,
-        findings=tuple(finding for _, finding in counted),
-        conditional=tuple(finding for _, finding in reported if finding.is_conditional),
+        max_delay_ms=settings.max_delay_ns / 1e6,
+        findings=tuple(finding for _, finding in reported if not finding.doubt),
+        doubted=tuple(finding for _, finding in reported if finding.doubt),
         cases=tuple(cases),
         programs=tuple(_program_result(one.whole) for one in programs if one.whole),
-        omitted_phases=omitted_phases(programs, settings),
+        omitted_phases=tuple(_omitted_phases(programs, tracks, settings)) if end is End.USUAL else (),
         notes=tuple(notes),
-        sufficient_time_limit_s=sufficient_time_limit_s(programs, settings, wall_s) if end is End.USUAL else 0,
+        least_schedules=least,
+        sufficient_time_limit_s=math.ceil(wall_s + remaining_s(tracks, AMPLE_SCHEDULES, settings.jobs))
+        if lacks_schedules
+        else 0,
         left_out=suite.left_out,
         coverage=tuple(suite.coverage),
         build_output=suite.build_output,
         wall_s=round(wall_s, 2),
     )
+
+
+def _least_schedules(tracks: Sequence[Track]) -> int | None:
+    sound = (track for track in tracks if not track.cannot_be_tested and not track.suspects)
+    return min((track.schedules for track in sound if track.may_be_concurrent), default=None)
+
+
+def _omitted_phases(programs: Sequence[ProgramTracks], tracks: Sequence[Track], settings: Settings) -> Iterator[Phase]:
+    """Yield the phases that have run no schedule, although they had something to test."""
+    concurrent = [track for track in tracks if track.source.is_concurrent and not track.cannot_be_tested]
+    if settings.max_delay_ns and concurrent and not any(track.efforts[Phase.DELAYS].ended for track in concurrent):
+        yield Phase.DELAYS
+    wholes = [program.whole for program in programs if program.whole and program.has_neighbours]
+    if wholes and not any(whole.schedules > 1 for whole in wholes):
+        yield Phase.TOGETHER
 
 
 def _why_unknown(cases: Sequence[CaseResult]) -> str:
@@ -70,35 +92,41 @@ def _why_unknown(cases: Sequence[CaseResult]) -> str:
     return "all tests were skipped" if cases else "the command selects no test"
 
 
-def _numbered(failures: Sequence[tuple[Inquiry, JudgedFailure]]) -> Reported:
-    """Put the flaky failures first, then those that always occur, and then the conditional ones by their delay."""
+def _numbered(failures: Sequence[tuple[Inquiry, JudgedFailure]], end: End) -> Reported:
+    """Put the races first, then the failures that always occur, those that need a delay, and the doubted ones."""
 
-    def rank(pair: tuple[Inquiry, Finding]) -> tuple[bool, bool, float]:
+    def rank(pair: tuple[Inquiry, Finding]) -> tuple[bool, bool, float, bool]:
         finding = pair[1]
-        if finding.is_conditional:
-            return True, not finding.delay_ms, finding.delay_ms
-        return False, finding.needs is Need.NOTHING, 0
+        return bool(finding.doubt), finding.needs is Need.DELAY, finding.delay_ms, finding.needs is Need.NOTHING
 
-    ranked = sorted(((inquiry, _finding_of(inquiry, judged)) for inquiry, judged in failures), key=rank)
+    ranked = sorted(((inquiry, _finding_of(inquiry, judged, end)) for inquiry, judged in failures), key=rank)
     return [(inquiry, structs.replace(one, number=number)) for number, (inquiry, one) in enumerate(ranked, 1)]
 
 
-def _cases_of(program: ProgramTracks, judged: Sequence[JudgedCase], counted: Reported, end: End) -> list[CaseResult]:
+def _cases_of(program: ProgramTracks, judged: Sequence[JudgedCase], reported: Reported, end: End) -> list[CaseResult]:
     """A case whose filters have selected no test is omitted. A whole program is a case if no test has its failure."""
     names = {track.case.name for track in program.tracks}
-    numbers: dict[str | None, list[int]] = {}
-    for inquiry, finding in counted:
+    failures: dict[str | None, list[Finding]] = {}
+    for inquiry, finding in reported:
         if inquiry.program is program:
             name = finding.test if inquiry.is_of_whole else inquiry.track.case.name
-            numbers.setdefault(name if name in names else None, []).append(finding.number)
+            failures.setdefault(name if name in names else None, []).append(finding)
     cases = [
-        structs.replace(_case_result(program, track, one, end), findings=tuple(numbers.get(track.case.name, ())))
+        _with_failures(_case_result(program, track, one, end), failures.get(track.case.name, ()))
         for track, one in zip(program.tracks, judged, strict=True)
     ]
-    if program.whole and None in numbers:
-        whole = program.whole.case
-        cases.append(CaseResult(name=whole.name, group=whole.group, state=State.FAILED, findings=tuple(numbers[None])))
+    if program.whole and None in failures:
+        whole, first = program.whole.case, failures[None][0]
+        state = State.UNKNOWN if first.doubt else State.FAILED
+        reason = first.doubt and f"{first.doubt} ({quoted(first.message)})"
+        case = CaseResult(name=whole.name, group=whole.group, state=state, reason=reason)
+        cases.append(_with_failures(case, failures[None]))
     return [case for case in cases if case.state is not State.SKIPPED or case.skipped]
+
+
+def _with_failures(case: CaseResult, failures: Sequence[Finding]) -> CaseResult:
+    findings = tuple(failure.number for failure in failures if not failure.doubt)
+    return structs.replace(case, findings=findings, doubted=tuple(one.number for one in failures if one.doubt))
 
 
 def _case_result(program: ProgramTracks, track: Track, judged: JudgedCase, end: End) -> CaseResult:
@@ -121,6 +149,8 @@ def _case_result(program: ProgramTracks, track: Track, judged: JudgedCase, end: 
         needs_neighbours=judged.needs_neighbours,
         skips_alone=skips_alone,
         is_costly=track.is_costly,
+        subtests=sum(subtest.schedules > 0 for subtest in track.subtests),
+        subtest_schedules=sum(subtest.schedules for subtest in track.subtests),
     )
 
 
@@ -131,7 +161,7 @@ def _reason_of(program: ProgramTracks, track: Track, judged: JudgedCase, end: En
         may_hang = judged.doubt.cause is Cause.NO_SCHEDULE and end is End.USUAL and track.cut_s >= 1
         hint = f", or set --timeout if it should end within {duration(track.cut_s)} of virtual time"
         return describe_doubt(judged.doubt, end) + (hint if may_hang else "")
-    suspects = [*track.suspects, *(program.whole.suspects if program.whole else ())]
+    suspects = [*(suspect for _, suspect in track.all_suspects), *(program.whole.suspects if program.whole else ())]
     failure = next(one.simplest.failure for one in suspects if one.identity == judged.doubted.identity)
     name = "" if failure.test in ("", track.case.name) else f"{failure.test}: "
     return name + describe_doubt(judged.doubt, end, failure)
@@ -141,7 +171,7 @@ def _program_result(whole: Track) -> ProgramResult:
     return ProgramResult(name=whole.case.name, group=whole.case.group, schedules=whole.schedules)
 
 
-def _finding_of(inquiry: Inquiry, judged: JudgedFailure) -> Finding:
+def _finding_of(inquiry: Inquiry, judged: JudgedFailure, end: End) -> Finding:
     _, track, suspect = inquiry
     failure, run = suspect.simplest
     effort, kept = track.efforts[suspect.phase], suspect.kept
@@ -168,7 +198,8 @@ def _finding_of(inquiry: Inquiry, judged: JudgedFailure) -> Finding:
         source=source_at(failure.location, track.case.invocation.directory),
         is_after_test=failure.is_after_test,
         with_neighbours=inquiry.is_of_whole,
-        is_conditional=judged.standing is Standing.CONDITIONAL,
+        test_file=failure.test_file,
+        doubt=describe_doubt(judged.doubt, end) if judged.doubt else "",
     )
 
 
@@ -195,15 +226,8 @@ def _notes_on_failure(inquiry: Inquiry, judged: JudgedFailure) -> Iterator[str]:
     yield from describe_controls(judged.evidence, ran_alone=track.case.is_one_test)
 
 
-def _notes_on_later_phases(
-    programs: Sequence[ProgramTracks], failures: Sequence[tuple[Inquiry, JudgedFailure]], end: End
-) -> Iterator[str]:
-    """Name what would have been UNKNOWN if the user had asked for it."""
-    for inquiry, judged in failures:
-        if judged.doubt and (inquiry.is_of_whole or judged.evidence.is_of_later_phase):
-            failure = inquiry.suspect.simplest.failure
-            how = "with its neighbours" if inquiry.is_of_whole else "with delays"
-            yield f"{failure.test or inquiry.track.case.name}, {how}: {describe_doubt(judged.doubt, end, failure)}"
+def _notes_on_limits(programs: Sequence[ProgramTracks]) -> Iterator[str]:
+    """Name the limits of the engine that only the work after the first round has met."""
     for program in programs:
         for track in program.all_tracks:
             is_whole = track is program.whole

@@ -53,7 +53,7 @@ def _runs_to_print(program: ProgramTracks, *, with_passing: bool) -> Iterator[Ru
     """The tool must see no failure that does not count. A test that needs its neighbours has passed only with them."""
     judged = judge_tracks(program)
     counting = [one for one, failure in judged_failures(program, judged) if failure.standing is Standing.COUNTS]
-    failing = {inquiry.track: inquiry.suspect.simplest.run for inquiry in reversed(counting)}
+    failing = {inquiry.track.test: inquiry.suspect.simplest.run for inquiry in reversed(counting)}
     whole = program.whole
     if whole and whole.native and not failing and any(case.needs_neighbours for case in judged.cases):
         yield from [whole.native] if with_passing else []

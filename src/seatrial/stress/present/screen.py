@@ -17,13 +17,13 @@ from seatrial.stress.present.wording import (
     command_for,
     describe_callers,
     describe_comparison,
-    describe_delay,
     describe_need,
     describe_rate,
     describe_stuck,
     describe_subject,
 )
-from seatrial.stress.result import CaseResult, Finding, Phase, State, StressResult
+from seatrial.stress.result import CaseResult, Finding, Need, Phase, State, StressResult
+from seatrial.stress.tracks import AMPLE_SCHEDULES
 from seatrial.text.ending import GAP, ROWS_MAX, Step, next_steps, row
 from seatrial.text.screen import Paragraph, as_text, rows_of, terminal_columns
 from seatrial.text.wording import plural
@@ -45,12 +45,11 @@ def format_summary(result: StressResult, *, verbose: bool = False, in_color: boo
     end = [*_causes(result, verbose=verbose), *_counts(result, verbose=verbose), *_remarks(result, verbose=verbose)]
     end += [*next_steps(_steps(result), EXTRAS), _verdict(result)]
     if verbose:
-        parts = [part for one in result.findings for part in (*_story(result, one, verbose=True), GAP)]
-        parts += [_heading_of_conditional(result)] if result.conditional else []
-        parts += [part for one in result.conditional for part in (*_story(result, one, verbose=True), GAP)]
+        failures = (*result.findings, *result.doubted)
+        parts = [part for one in failures for part in (*_story(result, one, verbose=True), GAP)]
         return as_text([*parts, *end], in_color=in_color)
     for shown in range(FINDINGS_MAX, 0, -1):
-        parts = [*_findings(result, shown), *_conditional(result, min(shown, 2) if result.findings else shown)]
+        parts = list(_findings(result, shown))
         paragraphs = [*parts, GAP, *end] if parts else end
         if rows_of([as_text(paragraphs, ROWS_MAX)], terminal_columns()) <= ROWS_MAX:
             break
@@ -64,50 +63,19 @@ def _story(result: StressResult, finding: Finding, *, verbose: bool = False) -> 
 def _findings(result: StressResult, shown: int) -> Iterator[Paragraph]:
     for finding in result.findings[:shown]:
         yield from _story(result, finding)
-    yield from _omitted(result.findings[shown:], keep=2)
-
-
-def _omitted(findings: Sequence[Finding], *, keep: int) -> Iterator[Paragraph]:
-    if findings:
-        names = ", ".join(finding.test for finding in findings)
-        yield _line(f"and {len(findings):,} more, which --verbose explains: {names}", keep=keep)
-
-
-def _conditional(result: StressResult, shown: int) -> Iterator[Paragraph]:
-    """Explain the first one if nothing else has failed, and give each other one a line."""
-    if not result.conditional:
-        return
-    yield _heading_of_conditional(result)
-    if result.findings and shown == 1:
-        return
-    for finding in result.conditional[:shown]:
-        if finding.number == 1:
-            yield from _story(result, finding)
-            continue
-        needs = [f"a delay of {describe_delay(finding.delay_ms)}"] if finding.delay_ms else []
-        needs += ["its neighbours"] if finding.with_neighbours else []
-        text = f"{finding.test} fails with {' and '.join(needs)}: {finding.message}"
-        yield _line(text, str(finding.number), keep=1, rank=EXTRAS)
-    yield from _omitted(result.conditional[shown:], keep=1)
-
-
-def _heading_of_conditional(result: StressResult) -> Paragraph:
-    options = ["--slow"] if any(finding.delay_ms for finding in result.conditional) else []
-    options += ["--together"] if any(finding.with_neighbours for finding in result.conditional) else []
-    count = len(result.conditional)
-    subject = plural(count, "further failure" if result.findings else "failure")
-    return Paragraph(
-        "", f"{subject} {'counts' if count == 1 else 'count'} only with {' or '.join(options)}:", "bold yellow"
-    )
+    if omitted := result.findings[shown:]:
+        delayed = sum(finding.needs is Need.DELAY for finding in omitted)
+        count = f"{len(omitted):,} more" + (f" ({delayed:,} only with delays of up to --max-delay)" if delayed else "")
+        yield _line(f"and {count}, which --verbose explains: {', '.join(one.test for one in omitted)}", keep=2)
 
 
 def paragraphs_of(finding: Finding, title: str, *, verbose: bool) -> Iterator[Paragraph]:
     is_first = finding.number == 1
     rank = FIRST_FINDING if is_first else FURTHER_FINDINGS
     heading = _line(f"{describe_subject(finding, title)} {describe_rate(finding)}", str(finding.number), keep=3)
-    yield replace(heading, style="bold" if finding.is_conditional else "bold red")
+    yield replace(heading, style=VERDICT_STYLES["UNKNOWN" if finding.doubt else "INVALID"])
     yield _line(finding.message, keep=2 if is_first else 1, rank=FURTHER_FINDINGS)
-    yield _line(describe_need(finding), keep=3 if is_first else 1, rank=rank)
+    yield _line(finding.doubt or describe_need(finding), keep=3 if is_first else 1, rank=rank)
     for place, callers in enumerate(describe_callers(finding)):
         yield _line(callers, keep=3 if is_first and place == 0 else 0, rank=EXTRAS)
     if comparison := describe_comparison(finding):
@@ -151,8 +119,8 @@ def _counts(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
         schedules = plural(most, "schedule") if least == most else f"{least:,} to {most:,} schedules"
         tests = sum(case.tests for case in passed)
         text = f"{plural(tests, 'test')}, {'each ' * (tests > 1)}in {schedules}"
-        if conditional := sum(len(case.findings) for case in passed):
-            text += f", apart from {plural(conditional, 'failure')} above"
+        if subtests := sum(case.subtests for case in passed):
+            text += f"; {plural(subtests, 'subtest')} also ran alone"
         yield row("passed", text)
         yield from (row("output", case.last_line, keep=1, rank=EXTRAS) for case in passed[:1] if case.last_line)
     for skips_alone, habit in ((False, "fails only alone"), (True, "skips itself alone")):
@@ -174,10 +142,12 @@ def _remarks(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
     keep = 0 if result.findings else 1
     if costly := [case for case in result.cases if case.is_costly]:
         names = _names(result, sorted(costly, key=lambda case: (case.schedules > 0, -case.wall_s)), verbose=verbose)
-        yield row("costly", f"{names}: put off until the others had had holds", keep=keep, rank=EXTRAS)
-    if result.sufficient_time_limit_s:
-        limit = as_option(result.sufficient_time_limit_s)
-        yield row("time", f"--time-limit {limit} would probably suffice to give every test holds", keep=1, rank=CAUSES)
+        yield row("costly", f"{names}: put off until the cheap tests had run", keep=keep, rank=EXTRAS)
+    if result.least_schedules is not None:
+        text = f"each concurrent test had at least {plural(result.least_schedules, 'schedule')}"
+        if result.sufficient_time_limit_s:
+            text += f"; --runs {AMPLE_SCHEDULES} would need about {as_option(result.sufficient_time_limit_s)}"
+        yield row("time", text, keep=2, rank=CAUSES)
     if result.omitted_phases:
         yield row(
             "not tried", " and ".join(OMITTED_PHASES[one] for one in result.omitted_phases), keep=keep, rank=EXTRAS
@@ -191,7 +161,7 @@ def _remarks(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
 def _steps(result: StressResult) -> list[Step]:
     steps = [
         Step(command_for(action, finding), purpose)
-        for finding in (*result.findings, *result.conditional)[:1]
+        for finding in (*result.findings, *result.doubted)[:1]
         for action, purpose in (("run", "replay it"), ("debug", "open it in gdb"), ("verify", "check a fix"))
     ]
     file = shlex.quote(str(Path(result.directory, REPORT))) if result.directory else ""
@@ -202,8 +172,7 @@ def _verdict(result: StressResult) -> Paragraph:
     unknown = len(result.cases_in(State.UNKNOWN))
     parts = [plural(result.failing_tests, "failing test"), *([f"{unknown:,} unknown"] if unknown else [])]
     effort = f"{plural(result.schedules, 'schedule')}, {result.wall_s:,.0f} s, --seed {result.seed}"
+    effort += f", --max-delay {result.max_delay_ms:g}{'ms' if result.max_delay_ms else ''}"
     summary = f"{' and '.join(parts)} in {effort}" if result.cases else "no test ran"
-    if unheld := result.unheld_cases:
-        summary += f"; {plural(len(unheld), 'concurrent test')} got no hold"
     # The terminal wraps it, so that the verdict is in the last line of a log.
     return replace(row(result.validity, summary), style=VERDICT_STYLES[result.validity], verbatim=True)

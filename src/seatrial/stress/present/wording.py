@@ -24,6 +24,8 @@ def describe_rate(finding: Finding) -> str:
 
 def describe_subject(finding: Finding, title: str) -> str:
     """Return the words before `describe_rate`."""
+    if finding.subtest not in finding.message:
+        title = f"{finding.subtest} in {title}"
     if not finding.is_after_test:
         return f"{title}, with its neighbours," if finding.with_neighbours else title
     return f"the tests of {title} passed, but it" if finding.with_neighbours else f"{title} passed, but its program"
@@ -42,7 +44,7 @@ def describe_need(finding: Finding) -> str:
     waits = list(dict.fromkeys(map(describe_hold, pauses)))
     more = f" and at {plural(len(waits) - HOLDS_NAMED, 'more place')}" if len(waits) > HOLDS_NAMED else ""
     who = "a thread waits" if len(pauses) == 1 else "threads wait"
-    when = "needs a slow machine: it fails when" if finding.needs is Need.DELAY else "fails when"
+    when = "needs a slow machine (--max-delay): it fails when" if finding.needs is Need.DELAY else "fails when"
     unsure = "" if finding.is_shrunk else "; the time ended before each hold was shown to be necessary"
     causes = [describe_event(hold) for hold in finding.holds if hold.is_late_delivery][:1]
     causes += [f"{who} {_listed(waits[:HOLDS_NAMED])}{more} while the others go on"] if pauses else []

@@ -13,6 +13,7 @@ import msgspec
 
 from seatrial.stress.suites.model import Case, Invocation, Lister, Program, before_separator
 
+GROUP: Final = "ctest"
 # With one of these flags, CTest does something other than running each selected test once.
 OTHER_MODES: Final = re.compile(
     r"-[DMTNUI]$|-SP?$|--(dashboard|script|test-model|test-action|build-and-test|show-only|repeat|rerun-failed|union)"
@@ -65,7 +66,7 @@ def split(whole: Case, list_with: Lister) -> Program:
     if not tests or len({test.name for test in tests}) < len(tests):
         return Program([whole])
     timeout_s = _default_timeout_s(command)
-    return Program([_case_of(test, command, timeout_s) for test in tests], replace(whole, group="ctest"))
+    return Program([_case_of(test, command, timeout_s) for test in tests], replace(whole, group=GROUP))
 
 
 def _value_of(flag: str, command: Invocation) -> str:
@@ -91,7 +92,7 @@ def _case_of(test: _Test, command: Invocation, default_timeout_s: float | None) 
     properties = {one.name: one.value for one in test.properties if (one.name, one.value) != GOOGLETEST_SKIP}
     pattern = re.sub(r"[][()\\^$.*+?|]", r"\\\g<0>", test.name)
     through_ctest = with_flags(command, "--output-on-failure", "-R", f"^{pattern}$")
-    case = Case(name=test.name, group="ctest", invocation=through_ctest, is_one_test=True)
+    case = Case(name=test.name, group=GROUP, invocation=through_ctest, is_one_test=True)
     if properties.get("DISABLED"):
         return replace(case, skipped_by_set_up=1)
     has_preset = bool(_value_of("--preset", command))  # It may set a timeout, variables and more.

@@ -7,7 +7,7 @@ import re
 import shlex
 import shutil
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from enum import Enum, auto
@@ -71,14 +71,17 @@ def inherited_environment() -> dict[str, str]:
 
 
 def command_here(arguments: Sequence[str]) -> Invocation:
-    """Return the user's command in this directory. The variables of a leading `env NAME=VALUE` join the environment."""
-    environment = inherited_environment()
+    return command_in(str(Path.cwd()), arguments, inherited_environment())
+
+
+def command_in(directory: str, arguments: Sequence[str], environment: Mapping[str, str]) -> Invocation:
+    """Return the user's command. The variables of a leading `env NAME=VALUE` join the environment."""
     settings = list(takewhile(re.compile(r"\w+=").match, arguments[1:])) if Path(arguments[0]).name == "env" else []
-    rest = arguments[1 + len(settings) :]
-    if settings and rest and not rest[0].startswith("-"):
-        arguments = rest
-        environment |= dict(setting.split("=", 1) for setting in settings)
-    return Invocation(arguments=tuple(arguments), directory=str(Path.cwd()), environment=environment)
+    prefix, rest = arguments[: 1 + len(settings)], arguments[1 + len(settings) :]
+    if not settings or not rest or rest[0].startswith("-"):
+        return Invocation(arguments=tuple(arguments), directory=directory, environment=environment)
+    variables = {**environment, **dict(setting.split("=", 1) for setting in settings)}
+    return Invocation(arguments=tuple(rest), directory=directory, environment=variables, env_prefix=tuple(prefix))
 
 
 def rebuilding(command: Invocation) -> Invocation:

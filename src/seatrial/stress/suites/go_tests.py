@@ -71,7 +71,7 @@ def _split_flag(arguments: Sequence[str], name: str) -> tuple[str, list[str]]:
     return value, others
 
 
-def _without(program: Invocation, *names: str) -> list[str]:
+def without_flags(program: Invocation, *names: str) -> list[str]:
     arguments = list(program.arguments[1:])
     for name in names:
         arguments = _split_flag(arguments, f"test.{name}")[1]
@@ -154,7 +154,7 @@ def whole(program: Invocation, group: str) -> Case:
     if flag_of(program, "fuzz"):
         raise CannotStress("a fuzzer does not end; remove -fuzz, and the seed corpus runs like any other test")
     verbosity = FRAMED if flag_of(program, "v") == FRAMED else "true"
-    invocation = program.with_arguments([f"-test.v={verbosity}", *_without(program, "v", *COVERAGE_FLAGS)])
+    invocation = program.with_arguments([f"-test.v={verbosity}", *without_flags(program, "v", *COVERAGE_FLAGS)])
     name = Path(program.arguments[0]).name
     group = name.removesuffix(".test") if group == "." else group
     return Case(name=name, group=group, invocation=invocation, own_timeout_s=timeout_of(program))
@@ -170,7 +170,7 @@ def add_tests(program: Case, suite: Suite, list_with: Lister) -> None:
 
     @cache
     def listing_of(pattern: str) -> Listing:
-        return list_with(invocation.with_arguments([f"-test.list={pattern}", *_without(invocation, "list", "v")]))
+        return list_with(invocation.with_arguments([f"-test.list={pattern}", *without_flags(invocation, "list", "v")]))
 
     full_listing = listing_of(".")
     declared = _declared_tests(invocation, full_listing)
@@ -193,7 +193,7 @@ def add_tests(program: Case, suite: Suite, list_with: Lister) -> None:
     if not cases and selection.problem:
         add_unlisted(program, selection, suite)
     else:
-        without_benchmarks = invocation.with_arguments(_without(invocation, "bench"))
+        without_benchmarks = invocation.with_arguments(without_flags(invocation, "bench"))
         suite.programs.append(Program(cases, replace(program, invocation=without_benchmarks)))
 
 
@@ -219,7 +219,7 @@ def _names_in(listing: Listing, declared: Sequence[str]) -> list[str]:
 def _tests_alone(program: Case, names: Callable[[str], list[str]]) -> Iterator[Case]:
     """Yield the tests that -run selects. `names` returns those that match a pattern."""
     invocation = program.invocation
-    others = _without(invocation, "run", "bench")
+    others = without_flags(invocation, "run", "bench")
     selected: dict[str, list[str]] = {}
     for top, *subtests in alternatives_of(flag_of(invocation, "run")):
         for name in names(top):

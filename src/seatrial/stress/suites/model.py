@@ -19,11 +19,16 @@ class CannotStress(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Invocation:
-    """A command, with everything that it inherits. The environment may hold secrets."""
+    """A command, with everything that it inherits. The environment may hold secrets.
+
+    Attributes:
+        env_prefix: The words `env NAME=VALUE…` that the user has put before the arguments. They have been applied.
+    """
 
     arguments: tuple[str, ...]
     directory: str
     environment: Mapping[str, str] = field(repr=False)
+    env_prefix: tuple[str, ...] = field(default=(), repr=False)
 
     def with_arguments(self, arguments: Sequence[str]) -> Invocation:
         """Return the same program with other arguments."""
@@ -42,6 +47,7 @@ class Case:
     Attributes:
         group: The package or test target, or "" for a command that is run whole.
         is_one_test: Whether the invocation selects exactly one test, which has the case's name.
+        subtest: The full name of the only subtest of that test that it selects, if any.
         own_timeout_s: The virtual time after which the program reports a timeout itself.
         tools_timeout_s: The virtual time after which the test tool would end the program.
         obstacle: Why it cannot run, if that is known beforehand.
@@ -52,10 +58,15 @@ class Case:
     group: str = ""
     invocation: Invocation
     is_one_test: bool = False
+    subtest: str = ""
     own_timeout_s: float | None = None
     tools_timeout_s: float | None = None
     obstacle: Doubt | None = None
     skipped_by_set_up: int = 0
+
+    @property
+    def title(self) -> str:
+        return self.subtest or self.name
 
 
 @dataclass(frozen=True, slots=True)

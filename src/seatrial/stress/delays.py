@@ -1,0 +1,42 @@
+"""Chooses the length of the delays in a schedule.
+
+Invariant: the delays of one schedule add up to at most `--max-delay`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec import structs
+
+from seatrial.engine.schedules import Schedule
+
+STEPS_NS: Final = tuple(ms * 1_000_000 for ms in (1, 4, 15, 50, 150, 500))
+LONGEST_PERIOD: Final = 3  # One schedule with delays in this many has exactly the longest.
+
+
+def delayed_schedule(draw: Callable[[int], Schedule | None], turn: int, max_delay_ns: int) -> Schedule | None:
+    """Return a test's next schedule with delays, or None if it can have none.
+
+    Args:
+        draw: A function that returns a schedule with delays of about the given length or less.
+        turn: The number of the test's earlier schedules with delays.
+    """
+    is_longest = turn % LONGEST_PERIOD == 0
+    steps_ns = [*(step_ns for step_ns in STEPS_NS if step_ns < max_delay_ns), max_delay_ns]
+    step_ns = max_delay_ns if is_longest else steps_ns[(turn // LONGEST_PERIOD - turn) % len(steps_ns)]
+    if (schedule := draw(step_ns)) is None:
+        return None
+    drawn_ns = total_delay_ns(schedule)
+    if not is_longest and drawn_ns <= max_delay_ns:
+        return schedule
+    holds = (
+        structs.replace(hold, duration_ns=hold.duration_ns * max_delay_ns // drawn_ns) if hold.is_slow else hold
+        for hold in schedule.holds
+    )
+    return structs.replace(schedule, holds=tuple(holds))
+
+
+def total_delay_ns(schedule: Schedule) -> int:
+    return sum(hold.duration_ns for hold in schedule.holds if hold.is_slow)
