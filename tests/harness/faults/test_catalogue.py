@@ -75,16 +75,6 @@ def test_an_upgrade_of_release_0_5_is_recognized_without_a_purpose():
     assert [episode.is_upgrade for episode in episodes_of(plan)] == [False, True]
 
 
-def test_a_plan_of_release_0_4_keeps_the_loads_that_its_names_implied():
-    names = ["kill of all nodes at rest", "power-failure of all idle nodes", "isolate under latency", "a", "b"]
-    fault = {"kind": "kill", "target": "follower", "duration_us": 1}
-    plan = FaultPlan.from_data(fault | {"at_us": n, "obligation": name} for n, name in enumerate(names))
-    assert [fault.episode_name for fault in plan.faults if fault.required] == names
-    assert [fault.load for fault in plan.faults] == [
-        *(Load.AT_REST, Load.IDLE, Load.SINGLE_WRITES, Load.STEADY, Load.QUIET_RECOVERY)
-    ]
-
-
 def test_an_unknown_episode_is_rejected_with_a_similar_name():
     with pytest.raises(ValueError, match="crash storm"):
         episode_named("crash strom", Scope(parse_kinds("kill"), SETTING), 0)

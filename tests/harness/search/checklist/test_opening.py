@@ -23,6 +23,7 @@ from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.history import FaultEvent
 
 STATUS = 'status = { url = "http://{peer_address}/", leader = "leader" }'
+OF_LEADERS = "three-leaders large-value"
 
 
 def space_of(tmp_path, faults, nodes=3, line=""):
@@ -33,14 +34,14 @@ def space_of(tmp_path, faults, nodes=3, line=""):
 @pytest.mark.parametrize(
     ("faults", "nodes", "line", "names"),
     [
-        ("kill", 3, "", "follower-down leader-killed restart snapshot"),
+        ("kill", 3, "", f"follower-down leader-killed restart snapshot quorum-lost leader-and-follower {OF_LEADERS}"),
         ("kill", 1, "", "restart snapshot"),
         ("terminate", 3, STATUS, "follower-down restart snapshot"),
-        ("kill:leader", 3, STATUS, "leader-killed"),
+        ("kill:leader", 3, STATUS, f"leader-killed {OF_LEADERS}"),
         ("isolate", 5, STATUS, "leader-partitioned minority snapshot"),
-        ("latency", 3, "", ""),
+        ("latency", 3, "", "late-replies"),
         ("kill", 3, "majority_serves = false", "restart snapshot"),
-        ("kill", 3, "survives_on_all_nodes = []", "follower-down leader-killed snapshot"),
+        ("kill", 3, "survives_on_all_nodes = []", f"follower-down leader-killed snapshot {OF_LEADERS}"),
     ],
 )
 def test_only_what_is_requested_and_claimed_is_tried(tmp_path, faults, nodes, line, names):

@@ -126,8 +126,8 @@ def test_the_only_node_is_all_nodes(tmp_path):
 
 
 def test_a_later_format_is_rejected(tmp_path):
-    with pytest.raises(BadTrial, match="format = 3: this release reads format 2"):
-        handwritten({"format": 3, "key_of_a_later_release": 1}, tmp_path / "trial.toml")
+    with pytest.raises(BadTrial, match="format = 4: this release reads format 3"):
+        handwritten({"format": 4, "key_of_a_later_release": 1}, tmp_path / "trial.toml")
 
 
 @pytest.mark.parametrize(

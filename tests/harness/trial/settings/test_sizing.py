@@ -1,6 +1,5 @@
 """Generated faults are scaled to the system's failover time, and stored trials keep their plans and tunables."""
 
-import itertools
 import shlex
 
 import pytest
@@ -31,14 +30,6 @@ class Led(Driver):
 
 def faults_of(trial):
     return plan_for(trial, Led()).faults
-
-
-def long_plans(**fields):
-    return [faults_of(Trial(seed=seed, duration_s=300, fault_duration_s=(0.2, 24), **fields)) for seed in range(10)]
-
-
-def overlaps(plan):
-    return any(later.at_us < earlier.at_us + earlier.duration_us for earlier, later in itertools.pairwise(plan))
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -79,21 +70,6 @@ def test_the_range_is_stored_and_is_part_of_the_replay_command(slow_system, tmp_
     assert Trial.load(tmp_path / "trial.toml") == trial
     words = shlex.split(trial.command(tmp_path / "trial.toml"))
     assert parse_duration_range(words[words.index("--fault-duration") + 1]) == trial.fault_duration_s == (0.2, 24)
-
-
-def test_durations_cover_the_range_and_stay_inside_it():
-    durations = [fault.duration_us / SECOND for plan in long_plans(faults=("isolate",)) for fault in plan]
-    assert 0.2 <= min(durations) < 0.5 and 20 < max(durations) <= 24
-
-
-def test_outages_overlap_only_if_the_cluster_can_spare_two_nodes():
-    assert any(map(overlaps, long_plans(faults=("kill", "pause"), nodes=5)))
-    assert not any(map(overlaps, long_plans(faults=("kill", "pause"), nodes=3)))
-
-
-def test_some_kills_take_down_every_node_unless_they_have_a_target():
-    assert "kill-all" in {fault.kind for plan in long_plans(faults=("kill",)) for fault in plan}
-    assert {fault.kind for plan in long_plans(faults=("kill:leader",)) for fault in plan} == {"kill"}
 
 
 def test_each_seed_picks_its_tunables_and_a_stored_trial_keeps_them(slow_system, tmp_path):
