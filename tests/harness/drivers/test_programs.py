@@ -12,6 +12,7 @@ from seatrial.harness.drivers import programs, registry
 from seatrial.harness.drivers.etcd import find_binary
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.resolver import resolve
+from seatrial.harness.trial.settings.stored_trials import upgraded
 from seatrial.systems.java import java_lacks
 
 
@@ -74,7 +75,7 @@ def test_a_replay_keeps_an_environment_that_the_version_does_not_prefer():
 
 def test_a_new_trial_records_the_default_version_and_a_stored_one_keeps_its_own():
     assert resolve({"system": "kafka"}).version == registry.by_name("kafka", None, {}).default_version
-    stored = asdict(Trial(system="kafka"))
+    stored = upgraded(asdict(Trial(system="kafka"))).fields
     assert resolve({}, stored).version == "4.3.0"
     assert resolve({}, stored | {"version": "4.1.2"}).version == "4.1.2"
     assert resolve({"system": "etcd"}, stored | {"version": "4.1.2"}).version is None
@@ -119,4 +120,4 @@ def test_a_stored_trial_of_patroni_keeps_its_version(monkeypatch, tmp_path):
     monkeypatch.setenv("PATH", str(tmp_path))
     assert resolve({"system": "patroni"}).version == "4.1.5"
     assert resolve({"system": "patroni", "options": {"ttl": "5"}}).version == "3.1.2"
-    assert resolve({}, asdict(Trial(system="patroni"))).version == "3.1.2"
+    assert resolve({}, upgraded(asdict(Trial(system="patroni"))).fields).version == "3.1.2"
