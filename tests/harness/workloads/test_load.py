@@ -37,7 +37,7 @@ def run(directory, options):
         ("--clients 0", "--clients 0: give a number from 1 to 256"),
         ("--rate fast", "--rate 'fast': give a number"),
         ("--rate 0", "--rate '0': give a number"),
-        ("--value-size 1GB", "--value-size '1GB': give a number of bytes"),
+        ("--value-size 1GB", "give a size from 1 byte to 4MiB"),
         ("--value-size 5MiB", "to 4MiB"),
         ("--load-shape wild", "steady"),
         ("--workload groups --clients 3", "--clients does not apply to groups"),
@@ -51,18 +51,19 @@ def test_invalid_load_options_are_rejected_before_the_run(options, message, tmp_
 
 
 def test_the_load_is_stored_and_replayed(tmp_path):
-    trial = Trial.of_table({"clients": 3, "rate": "max", "value_size": "4KiB", "load_shape": "varied"}, tmp_path)
+    file = {"format": 3, "clients": 3, "rate": "max", "value_size": "4KiB", "load_shape": "varied"}
+    trial = Trial.of_table(file, tmp_path)
     trial.save(tmp_path / "trial.toml")
     assert Trial.load(tmp_path / "trial.toml") == trial
     assert "--clients 3 --rate max --value-size 4096 --load-shape varied" in shlex.join(trial.command(Path()).split())
 
 
-def test_the_load_varies_by_default_only_under_episodes_or_long_faults():
+def test_the_load_varies_by_default_under_faults():
     long_faults = {"faults": ("kill",), "fault_duration_s": (1.0, 3.0)}
     assert resolve(long_faults).load_shape == "varied"
     assert resolve(long_faults | {"load_shape": "steady"}).load_shape == "steady"
     assert resolve({"faults": ("kill",)}).load_shape == "varied"
-    assert resolve({}, asdict(Trial(**long_faults))).load_shape is None  # a stored trial
+    assert resolve({}, asdict(Trial(format=3, tunables={}, **long_faults))).load_shape is None  # a stored trial
 
 
 def event(type, fault, id):

@@ -61,7 +61,7 @@ def test_no_setting_is_recommended_that_the_system_has_or_cannot_have():
 
 def test_a_stalled_item_gives_a_warning_that_ends_with_its_remedy():
     (warning,) = warnings_of(result(checklist=[structs.replace(LACKING, has_stalled=True)]))
-    assert "(b)" in warning and warning.endswith("set majority_serves = true to fail on it")
+    assert "(b)" in warning and warning.endswith("--option majority_serves=true")
 
 
 def test_items_that_were_not_tested_for_one_reason_share_a_line():

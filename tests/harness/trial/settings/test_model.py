@@ -17,6 +17,7 @@ TRIALS = st.builds(
     Trial,
     system=WORDS,
     version=st.none() | WORDS,
+    format=st.just(3),
     nodes=st.integers(1, 9),
     workloads=st.lists(WORDS, min_size=1, max_size=3).map(tuple),
     faults=st.lists(WORDS, max_size=3).map(tuple),

@@ -35,7 +35,8 @@ DESCRIPTION = b'name = "m"'
 def recorded(tmp_path, monkeypatch):
     """The recording of a run in `tmp_path`. Its bundle is foreign, and its system's file does not exist."""
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    Trial(system=str(tmp_path / "store.toml"), environment="exact", duration_s=25).save(tmp_path / "trial.toml")
+    trial = Trial(format=3, system=str(tmp_path / "store.toml"), environment="exact", duration_s=25)
+    trial.save(tmp_path / "trial.toml")
     launch = Launch("python", {}, [], json.dumps({"trial": {"system": "/store.toml"}}), "")
     numbers = {"origin_ns": 0, "elapsed_ns": 0, "calls": 0}
     subject = identity_of(tmp_path / "trial.toml")
