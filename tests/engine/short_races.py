@@ -9,8 +9,8 @@ from seatrial.engine.schedules import Planner
 SOURCE = Path(__file__).with_name("programs") / "short_races.c"
 
 
-def build(directory, *flags):
-    subprocess.run(["cc", "-g", "-pthread", *flags, "-o", directory / "races", SOURCE], check=True)
+def build(directory, *flags, source=SOURCE):
+    subprocess.run(["cc", "-g", "-pthread", *flags, "-o", directory / "races", source], check=True)
     return directory / "races"
 
 

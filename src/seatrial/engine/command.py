@@ -128,13 +128,14 @@ class Outcome:
     @classmethod
     def of(cls, execution: Execution, schedule: Schedule, output: bytes) -> Self:
         pieces = [output[start:end] for start, end in pairwise([0, *execution.stream_changes, len(output)])]
+        holds = schedule.holds_in(execution)
         return cls(
             ending=_ENDINGS[execution.ending],
             status=-execution.signal or execution.status,
             output=output,
             stdout=b"".join(pieces[::2]),
             stderr=b"".join(pieces[1::2]),
-            holds=tuple(schedule.holds[held.number] for held in execution.held),
+            holds=tuple(holds[held.number] for held in execution.held),
             contacts=contacts.services(execution.contacts),
             denials=denials_of(execution.denied),
             execution=execution,
@@ -193,7 +194,6 @@ def settings_of(command: Command, schedule: Schedule, program: str, work_s_max: 
         group=command.group,
         until_ns=int(command.limit_s * 1e9),
         spin_s=command.spin_s,
-        holds=[hold.encode() for hold in schedule.holds],
         surveys=schedule.survey.value,
         work_max_ns=None if work_s_max == math.inf else max(1, round(work_s_max * 1e9)),
         omits_paths=True,
@@ -214,11 +214,11 @@ def _known_hashes_of(_program: str) -> deque[str]:
 @contextmanager
 def on_this_host(command: Command, settings: Settings) -> Iterator[Settings]:
     """Yield the settings with this host's files, and with a disassembler for its programs."""
-    tables = table_directory().resolve()
+    tables = table_directory(of_command=True).resolve()
     tables.mkdir(parents=True, exist_ok=True)
     wanted = [*layers.usual_directories(str(settings.directory), command.environment), *command.writable]
     mentioned = "\0".join([str(settings.program), *command.arguments, *command.environment.values()])
-    with layers.writable(wanted, mentioned) as layout, disassembling() as channel:
+    with layers.writable(wanted, mentioned) as layout, disassembling(of_command=True) as channel:
         # The tables have a mount of their own, because an overlay would not show those that are written later.
         mounts = {**_top_level_mounts(), **layout.read_only, **layout.layers, str(tables): tables}
         mounts = {path: mounts[path] for path in sorted(mounts)}
@@ -290,6 +290,7 @@ def run_with(
             settings,
             work_max_ns=min(bounds_ns, default=None),
             holds=[hold.encode() for hold in plan.holds],
+            ranking=plan.ranking.encode() if plan.ranking else None,
             spin_places=plan.spin_places,
             finds_spins=plan.finds_spins,
             polling_max_ns=plan.polling_max_ns,
@@ -297,7 +298,7 @@ def run_with(
         execution, output, _ = execute_until(command.arguments, changed, cancel.is_set if cancel else bool, engine)
         return polling.Attempt(plan, execution, output)
 
-    given = polling.Plan(schedule.holds, tuple(settings.spin_places))
+    given = polling.Plan(schedule.holds, schedule.ranking, tuple(settings.spin_places))
     if engine:
         plan, execution, output = attempt(given)
     else:
@@ -310,8 +311,7 @@ def run_with(
         departures = execution.departures.refused if is_needed else execution.departures.absent
         departures.append(f"writes to {path}, on which Linux mounts no overlay ({reason})")
     outcome = Outcome.of(execution, Schedule(schedule.seed, plan.holds), output)
-    released = tuple(hold for hold in schedule.holds if hold not in plan.holds) if plan.holds != schedule.holds else ()
-    return replace(outcome, released=released, spin_places=plan.spin_places)
+    return replace(outcome, released=plan.released, spin_places=plan.spin_places)
 
 
 def run_natively(

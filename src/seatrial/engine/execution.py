@@ -64,6 +64,7 @@ class Settings:
         tables: The directory of the tables of blocks.
         known_hashes: The `Execution.hashed` of earlier runs.
         holds: Each is the result of `schedules.Hold.encode`.
+        ranking: The result of `schedules.Ranking.encode`.
         surveys: The blocks whose visits are counted, as a `schedules.Survey`.
         work_max_ns: The work after which the run is stopped, as `native/threads/pace.c` counts that.
         polling_max_ns: The CPU time after which a thread that makes no system call during a hold ends the run.
@@ -111,6 +112,7 @@ class Settings:
     tables: Path | None = None
     known_hashes: Sequence[str] = ()
     holds: Sequence[str] = ()
+    ranking: str | None = None
     surveys: int | None = None
     work_max_ns: int | None = None
     polling_max_ns: int | None = None
@@ -132,7 +134,7 @@ class ErrorExit(NamedTuple):
 
 
 class Held(NamedTuple):
-    """A planned hold that has begun. `number` is its position in `Settings.holds`."""
+    """A planned hold that has begun. `number` is its position in `Settings.holds` and then `Execution.drawn`."""
 
     number: int
     process: int
@@ -147,6 +149,15 @@ class BlockVisits(NamedTuple):
     traits: int
     visits: int
     may_have_more: bool
+
+
+class ObjectVisits(NamedTuple):
+    """How often a command has made a call on a socket, a pipe or a file that it has changed."""
+
+    call: str
+    key: int
+    visits: int
+    is_shared: bool  # whether two threads have used the object
 
 
 class Contact(NamedTuple):
@@ -185,7 +196,8 @@ class Execution:
         spun_ns: The virtual time from the first sleep at a spin place to the end of the last.
         has_used_up_spins: Whether the threads have slept there so often that they were left to run freely.
         hashed: For each program that the engine has had to hash, the hash and the state of its file.
-        polled_for: The positions in `Settings.holds` of the holds that were active at the ending "polling".
+        polled_for: The `Held.number` of each hold that was active at the ending "polling".
+        drawn: The holds that the ranking has drawn, in the form of `Settings.holds`.
         stream_changes: The positions in the output at which stderr takes over from stdout, or stdout from stderr.
         waiting: The system call of each thread at a deadlock or at `until_ns`.
         read_only: The layers that could not be mounted, each with the reason.
@@ -221,8 +233,10 @@ class Execution:
     hashed: list[str] = field(default_factory=list, compare=False)
     polled_for: list[int] = field(default_factory=list)
     held: list[Held] = field(default_factory=list)
+    drawn: list[str] = field(default_factory=list)
     block_visits: list[BlockVisits] = field(default_factory=list)
     call_visits: dict[str, int] = field(default_factory=dict)
+    object_visits: list[ObjectVisits] = field(default_factory=list)
     contacts: list[Contact] = field(default_factory=list)
     stream_changes: list[int] = field(default_factory=list)
     waiting: dict[int, str] = field(default_factory=dict)
@@ -357,7 +371,9 @@ def _options(settings: Settings) -> list[str]:
     """Return the engine's options, which have the names of the settings."""
     values = vars(settings) | {"seed": settings.seed % 2**64}
     # The engine of an older bundle does not know the newer options, so those that are unset are omitted.
-    given = {name: value for name, value in values.items() if isinstance(value, int | Path) and value is not False}
+    given = {
+        name: value for name, value in values.items() if isinstance(value, int | str | Path) and value is not False
+    }
     options = [f"--{name}={1 if value is True else value}" for name, value in given.items()]
     options += [f"--hold={hold}" for hold in settings.holds]
     options += [f"--spin_place={place.program} {place.offset}" for place in settings.spin_places]
@@ -419,6 +435,11 @@ def _parse_of_command(execution: Execution, kind: str, rest: str) -> None:
         execution.block_visits.append(BlockVisits(block, traits, visits, bool(may_have_more)))
     elif kind == "call_visits":
         execution.call_visits[first] = int(second)
+    elif kind == "object_visits":
+        key, visits, is_shared = map(int, second.split())
+        execution.object_visits.append(ObjectVisits(first, key, visits, bool(is_shared)))
+    elif kind == "drawn":
+        execution.drawn.append(rest)
     elif kind == "held":
         execution.held.append(Held(*map(int, rest.split())))
     elif kind == "python_frame":

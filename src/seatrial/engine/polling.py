@@ -5,6 +5,7 @@ each, cannot be interrupted at a point that a replay would find again. So a long
 
 1. with a *spin place*, a block at which the thread sleeps after a few rounds (`native/holds/spin_places.c`);
 2. if that does not help and a thread was held, without that hold, which is the same as to release it at once;
+   the holds that a ranking has drawn until then are kept, but it draws no more;
 3. otherwise as it was, because the thread is probably computing.
 
 Invariant: every outcome replays exactly from its holds and its spin places. CPU time only starts the search for them,
@@ -19,7 +20,7 @@ from typing import Final, NamedTuple
 
 from seatrial.engine.coverage import Block
 from seatrial.engine.execution import Execution
-from seatrial.engine.schedules import Hold
+from seatrial.engine.schedules import Hold, Ranking, Schedule
 
 LONG_TURN_NS: Final = 200_000_000  # of CPU time, as in `native/threads/spin.c`
 POLLING_FACTOR: Final = 4  # A turn polls for a hold if it computes this many times as much as the run does without it.
@@ -32,10 +33,12 @@ class Plan(NamedTuple):
     """The settings in which the attempts of one run differ. See `execution.Settings`."""
 
     holds: tuple[Hold, ...]
+    ranking: Ranking | None = None
     spin_places: tuple[Block, ...] = ()
     finds_spins: bool = False
     polling_max_ns: int | None = None
     work_max_ns: int | None = None
+    released: tuple[Hold, ...] = ()  # the holds that earlier attempts have dropped
 
 
 class Attempt(NamedTuple):
@@ -83,7 +86,7 @@ class Loops:
         """Return the attempt that counts."""
         places = tuple(dict.fromkeys([*given.spin_places, *self._spin_places]))
         longest_turn_ns = max(LONG_TURN_NS, POLLING_FACTOR * (self._least_computing_ns or 0))
-        plan = Plan(given.holds, places, self._useless_places < USELESS_PLACES_MAX, longest_turn_ns)
+        plan = Plan(given.holds, given.ranking, places, self._useless_places < USELESS_PLACES_MAX, longest_turn_ns)
         made = attempt(plan)
         if made.execution.spin_place:
             made = self._with_further_places(attempt, made)
@@ -115,8 +118,11 @@ class Loops:
         if not held.execution.polled_for:
             return held
         plan = held.plan._replace(finds_spins=False, work_max_ns=None)
-        others = tuple(hold for number, hold in enumerate(plan.holds) if number not in held.execution.polled_for)
-        released = self._without_polled_holds(attempt, attempt(plan._replace(holds=others)))
+        holds = Schedule(0, plan.holds).holds_in(held.execution)
+        polled = tuple(holds[number] for number in held.execution.polled_for)
+        others = tuple(hold for hold in holds if hold not in polled)
+        without = plan._replace(holds=others, ranking=None, released=plan.released + polled)
+        released = self._without_polled_holds(attempt, attempt(without))
         longest_turn_ns = POLLING_FACTOR * released.execution.computing_ns
         if not released.has_exited or longest_turn_ns <= (plan.polling_max_ns or 0):
             return released

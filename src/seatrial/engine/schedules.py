@@ -1,7 +1,8 @@
 """The schedules of a command, and the choice of their holds. `native/holds/planned_holds.c` carries them out.
 
-In a short test, most blocks run only once, so a hold cannot wait to learn which ones recur. As in PCT (probabilistic
-concurrency testing), the holds are drawn before the run, from the places that earlier runs of the test have reached.
+Most schedules are ranked: the engine gives each thread a priority, and holds it at each place of the project's own code
+next to a lock, and at each call on an object that the test changes. The others have a few holds that are drawn before
+the run, from all places that earlier runs of the test have reached. Each kind finds races that the other misses.
 """
 
 from __future__ import annotations
@@ -9,12 +10,12 @@ from __future__ import annotations
 import math
 import random
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, StrEnum
-from itertools import accumulate
+from itertools import accumulate, cycle
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, Protocol, Self
 
 import msgspec
 
@@ -25,7 +26,14 @@ from seatrial.engine.coverage import ProgramCoverage
 from seatrial.engine.execution import Execution
 from seatrial.frames import Frame
 
-PLAIN_PERIOD: Final = 8  # One schedule in this many has no holds.
+# After this many ranked schedules, one has listed holds. The second number applies if only calls are ranked.
+RANKED_IN_A_ROW, RANKED_IN_A_ROW_AT_CALLS = 3, 1
+EARLY_VISITS: Final = 3  # Every other round of rankings holds only at this many visits to each place.
+REDRAWING_PERIODS: Final = (2, 1, 8)  # the `Ranking.period` that each round has in turn
+LATE_HOLDS: Final = 600  # The other rounds have about this many holds at the places with more visits.
+SKIPPED_VISITS_MAX: Final = 10_000  # Each visit before those holds costs a stop.
+LATE_WRITE_WEIGHT: Final = 4  # Any other call has the weight 1 in the choice of a late one.
+PLAIN_PERIOD: Final = 8  # One in this many of the schedules that may have a survey has no holds.
 SURVEYED_PLACES: Final = 100  # A test with this many places is surveyed in every run, and a larger one less often.
 FIRST_FULL_SURVEY: Final = 8  # the number of that schedule, unless the test has few places next to locks
 HOLDS_MAX: Final = 64
@@ -37,16 +45,19 @@ SLOW_HOLDS_MAX: Final = 4
 DELAY_SPREAD: Final = 8  # The delays of a schedule are between this fraction of the longest one allowed, and that.
 LOOPBACK_SHARE: Final = 1 / 4  # of the schedules with a delay, if threads can be held too
 GROWTH: Final = 3  # If the engine stopped counting a block's visits, a hold may wait for this many times as many.
-# The share of the holds that goes to each kind of block.
-BLOCK_SHARES: Final = {
-    Trait.OWN_CODE | Trait.NEAR_SYNC: 12,
+RANKED_BLOCKS: Final = Trait.OWN_CODE | Trait.NEAR_SYNC
+CALLS, OBJECTS = "calls", "objects"
+# The share of the listed holds that goes to each kind of place.
+SHARES: Final[dict[Trait | str, int]] = {
+    RANKED_BLOCKS: 12,
     Trait.OWN_CODE: 4,
     Trait.NEAR_SYNC: 2,
     Trait(0): 1,
     Trait.PYTHON_LOCK: 4,
+    CALLS: 2,
+    OBJECTS: 4,
 }
-CALLS_SHARE: Final = 2
-INSTALLED: Final = ("/usr/bin/", "/usr/sbin/", "/usr/lib/", "/bin/", "/sbin/", "/lib/", "/lib64/")
+SHARED_OBJECT_WEIGHT: Final = 16  # An object that only one thread has used has the weight 1.
 # The calls with which a thread can affect or observe another, each with its weight.
 CALL_WEIGHTS: Final = {
     "futex": 8,
@@ -68,8 +79,16 @@ class Where(StrEnum):
     LOOPBACK = "loopback"
 
 
+_WHERES: Final = tuple(Where)
+
+
 class Place(msgspec.Struct, frozen=True):
-    """A basic block, a system call or loopback. `name` is the hash of the block's program, or the call's name."""
+    """A basic block, a system call or loopback.
+
+    Attributes:
+        name: The hash of the block's program, or the call's name.
+        offset: That of the block, or the key of the call's file or socket, or 0 for a call on anything.
+    """
 
     where: Where
     name: str
@@ -84,16 +103,45 @@ class Hold(msgspec.Struct, frozen=True):
 
     A hold that `is_slow` lasts for its duration. Any other ends sooner if the other threads only wait for timers.
     A slow hold on loopback pauses no thread. From that message on, data is late by at least half of the duration.
+    When no thread can run, the hold of the highest `rank` ends first. Only the holds of a ranking have one.
     """
 
     place: Place
     visit: int
     duration_ns: int
     is_slow: bool = False
+    rank: int | msgspec.UnsetType = msgspec.UNSET
 
     def encode(self) -> str:
-        where, place = list(Where).index(self.place.where), self.place
-        return f"{where} {place.name} {place.offset} {self.visit} {self.duration_ns} {self.is_slow:d}"
+        where, place = _WHERES.index(self.place.where), self.place
+        return f"{where} {place.name} {place.offset} {self.visit} {self.duration_ns} {self.is_slow:d} {self.rank or 0}"
+
+    @classmethod
+    def decode(cls, text: str) -> Self:
+        where, name, *numbers = text.split()
+        offset, visit, duration_ns, is_slow, rank = map(int, numbers)
+        place = Place(_WHERES[int(where)], name, offset)
+        return cls(place, visit, duration_ns, bool(is_slow), rank or msgspec.UNSET)
+
+
+class Ranking(msgspec.Struct, frozen=True):
+    """The rule by which the engine draws holds during a run (`native/holds/ranks.c`).
+
+    Attributes:
+        seed: It decides the rank of each thread or goroutine.
+        first_visit: The first visit to each place that gets a hold, and `last_visit` the last.
+        period: The mean number of places after which a thread gets a new rank, or 0 for never.
+        is_reversed: Whether the ranks are in the opposite order.
+    """
+
+    seed: int
+    first_visit: int = 1
+    last_visit: int = EARLY_VISITS
+    period: int = 0
+    is_reversed: bool = False
+
+    def encode(self) -> str:
+        return f"{self.seed} {self.is_reversed:d} {self.period} {self.first_visit} {self.last_visit}"
 
 
 class Survey(Enum):
@@ -107,17 +155,27 @@ class Survey(Enum):
 class Schedule(msgspec.Struct, frozen=True):
     """Everything that decides the order of a command's threads.
 
-    A hold that is not reached has no effect. Neither has a survey, which counts the visits to blocks.
+    A hold that is not reached has no effect. Neither has a survey, which counts the visits to blocks. A schedule
+    with the holds that a `ranking` has drawn gives the same run as that.
     """
 
     seed: int
     holds: tuple[Hold, ...] = ()
     survey: Survey = Survey.NONE
+    ranking: Ranking | None = None
+
+    @property
+    def is_ranked(self) -> bool:
+        return self.ranking is not None
 
     @property
     def delay_ns(self) -> int:
         """Its longest delay, or 0 if it only changes the order."""
         return max((hold.duration_ns for hold in self.holds if hold.is_slow), default=0)
+
+    def holds_in(self, execution: Execution) -> tuple[Hold, ...]:
+        """Return the listed and the drawn holds of a run, by their numbers in its report."""
+        return (*self.holds, *map(Hold.decode, execution.drawn))
 
 
 class Observed(Protocol):
@@ -133,9 +191,9 @@ class Observed(Protocol):
 
 @dataclass(slots=True)
 class _Candidate:
-    """A place. Those of one `group` divide its `share` of the holds by their weights."""
+    """A place. Those of one `group` divide its share of the holds by their weights."""
 
-    group: Trait | None
+    group: Trait | str
     weight: int
     visits: int = 0
     may_have_more: bool = False
@@ -150,7 +208,12 @@ class Planner:
 
     def __init__(self, seed: int) -> None:
         self._random = random.Random(seed)
-        self._count = 0
+        self._count = 0  # of the schedules that may have a survey
+        self._rankings = self._draw_rankings()
+        self._ranked_in_a_row = 0
+        self._ranked_kinds: set[Where] = set()
+        self._may_rank = True
+        self._late_calls: Counter[Place] = Counter()
         self._has_surveyed_all = False
         self._messages = 0
         self.is_concurrent = False
@@ -164,21 +227,27 @@ class Planner:
         """Take note of the places that a run of the test has reached."""
         execution = outcome.execution
         self._programs |= {program.hash: program for program in execution.coverage.programs}
-        self._tries.update({hold.place for hold in outcome.holds})
+        self._tries.update({hold.place for hold in outcome.holds if not hold.rank})
+        self._ranked_kinds |= {hold.place.where for hold in outcome.holds if hold.rank}
         self._messages = max(self._messages, execution.messages)
         self.is_concurrent |= execution.is_concurrent
-        for hold in outcome.released:
-            if hold.place.where is Where.BLOCK:  # To notice polling is costly, so it must not recur.
+        for hold in outcome.released:  # To notice polling is costly, so it must not recur.
+            self._may_rank &= not hold.rank
+            if hold.place.where is Where.BLOCK:
                 self._avoided.add(hold.place)
                 self._candidates.pop(hold.place, None)
         for block, traits, visits, may_have_more in execution.block_visits:
-            is_installed = self._programs[block.program].path.startswith(INSTALLED)
-            relevant = Trait.PYTHON_LOCK if is_installed else Trait.PYTHON_LOCK | Trait.OWN_CODE | Trait.NEAR_SYNC
-            group = Trait(traits) & relevant
+            group = Trait(traits) & (Trait.PYTHON_LOCK | RANKED_BLOCKS)
             self._add(Place(Where.BLOCK, *block), _Candidate(group, 1, visits, may_have_more))
         for call, visits in execution.call_visits.items():
             for where in (Where.BEFORE_CALL, Where.AFTER_CALL) if call in CALL_WEIGHTS else ():
-                self._add(Place(where, call), _Candidate(None, CALL_WEIGHTS[call], visits))
+                self._add(Place(where, call), _Candidate(CALLS, CALL_WEIGHTS[call], visits))
+        # Files with random names would pile up, so only the objects of the latest run are kept.
+        self._candidates = {place: known for place, known in self._candidates.items() if known.group != OBJECTS}
+        for call, key, visits, is_shared in execution.object_visits:
+            for where in (Where.BEFORE_CALL, Where.AFTER_CALL):
+                weight = SHARED_OBJECT_WEIGHT if is_shared else 1
+                self._add(Place(where, call, key), _Candidate(OBJECTS, weight, visits))
 
     def _add(self, place: Place, seen: _Candidate) -> None:
         if place in self._avoided:
@@ -193,20 +262,68 @@ class Planner:
         return bool(self._candidates)
 
     def next(self) -> Schedule:
-        """Return a new schedule that varies the order. Until a place is known, it has no holds."""
-        is_plain = self._count % PLAIN_PERIOD == 0
-        return self._new_schedule(() if is_plain else self._holds(delay_ns=0))
+        """Return a new schedule that varies the order. Unless the first one has ranked holds, no other is ranked."""
+        has_ranked_blocks = Where.BLOCK in self._ranked_kinds
+        in_a_row = RANKED_IN_A_ROW if has_ranked_blocks else RANKED_IN_A_ROW_AT_CALLS
+        if self._count and not (self._may_rank and self._ranked_kinds and self._ranked_in_a_row < in_a_row):
+            self._ranked_in_a_row = 0
+            is_plain = self._count % PLAIN_PERIOD == 0
+            return self._new_schedule(() if is_plain else self._holds(delay_ns=0))
+        self._ranked_in_a_row += 1
+        ranking = next(self._rankings)
+        holds = self._late_call() if not has_ranked_blocks or ranking.period else ()
+        if self._count and self._ranked_in_a_row < in_a_row:  # Only listed holds need a survey before them.
+            return Schedule(self._seed(), holds, ranking=ranking)
+        return self._new_schedule(holds, ranking)
+
+    def _draw_rankings(self) -> Iterator[Ranking]:
+        """Yield rounds of three: fixed ranks, their reverse, and ranks that change.
+
+        Of any two threads, each is late in one of the first two. Only the third can come between a check and an action.
+        """
+        for number, period in enumerate(cycle(REDRAWING_PERIODS)):
+            fixed = Ranking(self._seed(), *(self._late_visits() if number % 2 else (1, EARLY_VISITS)))
+            yield fixed
+            yield msgspec.structs.replace(fixed, is_reversed=True)
+            yield msgspec.structs.replace(fixed, seed=self._seed(), period=period)
+
+    def _late_call(self) -> tuple[Hold, ...]:
+        """Return holds before one call on a shared object. They have no rank, so they outlast all ranked holds.
+
+        In a pool of threads, each call of a task has another thread, so ranks alone rarely keep one call waiting.
+        """
+        weights = {
+            place: (LATE_WRITE_WEIGHT if "write" in place.name else 1) / (1 + self._late_calls[place]) ** 2
+            for place, candidate in self._candidates.items()
+            if place.where is Where.BEFORE_CALL and candidate.group == OBJECTS and candidate.weight > 1
+        }
+        if not weights:
+            return ()
+        (place,) = self._random.choices(list(weights), list(weights.values()))
+        self._late_calls[place] += 1
+        return tuple(Hold(place, visit, ORDER_NS[1]) for visit in range(1, EARLY_VISITS + 1))
+
+    def _late_visits(self) -> tuple[int, int]:
+        """Return the first and the last of a range of visits, which is the longer the fewer places are busy."""
+        ranked = {place: one for place, one in self._candidates.items() if one.group in (RANKED_BLOCKS, OBJECTS)}
+        busy = [place for place, one in ranked.items() if one.visits > EARLY_VISITS or one.may_have_more]
+        if not busy:
+            return 1, EARLY_VISITS
+        length = max(2 * EARLY_VISITS, LATE_HOLDS // len(busy))
+        middle = self._visit(max(busy, key=lambda place: ranked[place].visits))
+        first = max(1, min(middle - length // 2, SKIPPED_VISITS_MAX // len(busy)))
+        return first, first + length - 1
 
     def next_delayed(self, longest_ns: int) -> Schedule | None:
         """Return a new schedule with delays, or None if the test has neither a place nor a message on loopback."""
         holds = self._holds(longest_ns)
         return self._new_schedule(holds) if holds else None
 
-    def _new_schedule(self, holds: tuple[Hold, ...]) -> Schedule:
+    def _new_schedule(self, holds: tuple[Hold, ...], ranking: Ranking | None = None) -> Schedule:
         self._count += 1
         survey = self._survey()
         self._has_surveyed_all |= survey is Survey.ALL
-        return Schedule(self._seed(), holds, survey)
+        return Schedule(self._seed(), holds, survey, ranking)
 
     def _survey(self) -> Survey:
         """A survey costs a stop at each block, and later ones find little. Some places follow only a hold."""
@@ -240,6 +357,8 @@ class Planner:
         """
         if hold.place == LOOPBACK:
             return Schedule(self._seed(), (hold,)) if self._messages else None
+        if hold.place.where is not Where.BLOCK and hold.place not in self._candidates:  # Its file has another name.
+            hold = msgspec.structs.replace(hold, place=Place(hold.place.where, hold.place.name))
         known = self._candidates.get(hold.place)
         if hold.place.where is not Where.BLOCK or (known and known.group == Trait.PYTHON_LOCK):
             chances = {hold.place: 1.0} if known else {}
@@ -271,16 +390,14 @@ class Planner:
     def _chances(self) -> dict[Place, float]:
         """Give each group its share, and within a group prefer the places at which few runs have held a thread."""
         weights = {
-            place: candidate.weight / (1 + (self._tries[place] if place.where is Where.BLOCK else 0))
+            place: candidate.weight / (1 + (0 if candidate.group == CALLS else self._tries[place]))
             for place, candidate in self._candidates.items()
         }
-        totals: dict[Trait | None, float] = {}
+        totals: dict[Trait | str, float] = {}
         for place, weight in weights.items():
             group = self._candidates[place].group
             totals[group] = totals.get(group, 0) + weight
-        scales = {
-            group: (CALLS_SHARE if group is None else BLOCK_SHARES[group]) / total for group, total in totals.items()
-        }
+        scales = {group: SHARES[group] / total for group, total in totals.items()}
         return {place: weight * scales[self._candidates[place].group] for place, weight in weights.items()}
 
     def _draw(self, chances: Mapping[Place, float], count: int, delay_ns: int) -> tuple[Hold, ...]:

@@ -22,6 +22,7 @@ SHF_ALLOC, SHF_EXECINSTR = 2, 4
 STT_FUNC: Final = 2
 DT_SONAME, DT_TEXTREL = 14, 22
 SLOT_RELOCATIONS: Final = {EM_X86_64: (6, 7), EM_AARCH64: (1025, 1026)}  # GLOB_DAT and JUMP_SLOT of each machine
+RELATIVE_RELOCATIONS: Final = {EM_X86_64: 8, EM_AARCH64: 1027}
 SHN_UNDEF: Final = 0  # the section of a symbol that another file defines
 SYMBOL_TYPE_MASK: Final = 0xF
 # The encodings of pointers in .eh_frame. The low half of the byte gives the format.
@@ -157,14 +158,20 @@ class Elf:
 
     def imports(self) -> dict[int, str]:
         """Return the name of the symbol for each slot that the loader fills with an address."""
-        slots = {}
+        kinds = SLOT_RELOCATIONS[self.machine]
+        return {
+            slot: self.dynamic_symbols[symbol].name for slot, kind, symbol, _ in self._relocations() if kind in kinds
+        }
+
+    def local_slots(self) -> dict[int, int]:
+        """Return the address within this file with which the loader fills each other slot."""
+        relative = RELATIVE_RELOCATIONS[self.machine]
+        return {slot: address for slot, kind, _, address in self._relocations() if kind == relative}
+
+    def _relocations(self) -> Iterator[tuple[int, ...]]:
         for section in self.sections:
-            if section.type != SHT_RELA or not section.flags & SHF_ALLOC:
-                continue
-            for address, kind, symbol, _ in RELOCATION.iter_unpack(self.data_of(section)):
-                if kind in SLOT_RELOCATIONS[self.machine]:
-                    slots[address] = self.dynamic_symbols[symbol].name
-        return slots
+            if section.type == SHT_RELA and section.flags & SHF_ALLOC:
+                yield from RELOCATION.iter_unpack(self.data_of(section))
 
     def unwound_ranges(self) -> Iterator[Function]:
         """Yield the functions that .eh_frame describes. Even a stripped program has this unwind information.

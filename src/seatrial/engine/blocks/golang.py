@@ -6,6 +6,7 @@ import re
 import struct
 from collections.abc import Iterator
 from functools import cached_property
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from seatrial.engine.blocks.elf import Elf, Function, read_varint
@@ -13,7 +14,9 @@ from seatrial.engine.blocks.elf import Elf, Function, read_varint
 MAGIC_1_16, MAGIC_1_18, MAGIC_1_20 = 0xFFFFFFFA, 0xFFFFFFF0, 0xFFFFFFF1
 UNIT_OF_SIZES_AT: Final = 6  # This byte of the header is the size of the shortest instruction.
 FIRST_ADDRESS_IN_MODULE: Final = 160  # The offset of `minpc` in `runtime.moduledata`.
-FUNCTION_DATA_IN_MODULE: Final = 320  # That of `gofunc`, since Go 1.20.
+# From Go 1.20 to 1.26, `gofunc` is this word of it. Since Go 1.26, the end of the table of functions follows `gofunc`.
+FUNCTION_DATA_WORD: Final = 40
+MODULE: Final = struct.Struct("<56Q")
 # After 8 bytes, a header has the numbers of functions and files, and the offsets of five tables. Since Go 1.18, the
 # base of the functions' addresses precedes these offsets.
 HEADER_1_16: Final = struct.Struct("<8x7Q")
@@ -166,7 +169,11 @@ class GoTable:
             return 0
         variables = self._elf.data_of(self._elf.section(".go.module") or self._elf.section(".noptrdata"))
         module_at = variables.find(table.address.to_bytes(8, "little"))  # `runtime.moduledata` starts with this.
-        return 0 if module_at < 0 else int.from_bytes(variables[module_at + FUNCTION_DATA_IN_MODULE :][:8], "little")
+        if module_at < 0:
+            return 0
+        words: tuple[int, ...] = MODULE.unpack_from(variables, module_at)[FUNCTION_DATA_WORD:]
+        table_end = table.address + table.size
+        return next((word for word, following in pairwise(words) if following == table_end), words[0])
 
     def _values_by_range(self, table_offset: int, function_start: int) -> Iterator[tuple[int, int]]:
         """Decode a table that gives a value, such as a line number, to each range of a function's code.

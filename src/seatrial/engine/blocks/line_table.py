@@ -12,14 +12,14 @@ import re
 import struct
 import zlib
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from enum import IntEnum
 from functools import cached_property
 from typing import Final, NamedTuple
 
 import zstandard
 
-from seatrial.engine.blocks.elf import Elf, read_varint
+from seatrial.engine.blocks.elf import Elf, Function, read_varint
 
 SET_ADDRESS: Final = re.compile(rb"\0\x09\x02(?=(.{8}))", re.DOTALL)  # the instruction that begins a sequence
 TABLES_TRIED: Final = 4  # Other bytes can look like that instruction.
@@ -30,6 +30,11 @@ PATH, DIRECTORY_INDEX = 1, 2  # the fields of an entry for a file
 FORM_STRING, FORM_UNSIGNED = 0x08, 0x0F
 STRING_SECTIONS: Final = {0x0E: ".debug_str", 0x1F: ".debug_line_str"}  # by form
 FORM_BYTES: Final = {0x0B: 1, 0x05: 2, 0x06: 4, 0x07: 8, 0x1E: 16}
+# The first entry of a compilation unit in .debug_info, before DWARF 5 (7.5)
+LINE_TABLE_ATTRIBUTE, DIRECTORY_ATTRIBUTE = 0x10, 0x1B
+FORM_STRING_OFFSET: Final = 0x0E
+INDEX_FORMS: Final = (0x1F01, 0x1F02)  # of split debug information
+UNIT_FORM_BYTES: Final = FORM_BYTES | {0x01: 8, 0x0C: 1, 0x19: 0}
 
 
 class _Opcode(IntEnum):
@@ -77,22 +82,30 @@ class _Reader:
         self.at = end + 1
         return self.data[start:end].decode(errors="replace")
 
+    def length(self) -> tuple[int, int]:
+        """Read the length with which a unit begins. Return it, and the size of the unit's offsets."""
+        length = self.integer(4)
+        return (self.integer(8), 8) if length == LONG_FORMAT else (length, 4)
+
 
 class _Table:
     """The line table of one compilation unit (6.2.4). It is decoded on first use."""
 
     def __init__(self, data: bytes, start: int, strings: dict[int, bytes]) -> None:
         self._reader, self._strings = _Reader(data, start), strings
-        length, self._offset_bytes = self._reader.integer(4), 4
-        if length == LONG_FORMAT:
-            length, self._offset_bytes = self._reader.integer(8), 8
+        length, self._offset_bytes = self._reader.length()
         self._header_at = self._reader.at
-        self.end = self._header_at + length
+        self.start, self.end = start, self._header_at + length
 
     def lines_at(self, address: int) -> Lines | None:
         starts, lines = self._ranges
         index = bisect_right(starts, address)
         return lines[index - 1] if index else None
+
+    def files_within(self, start: int, end: int) -> set[str]:
+        starts, lines = self._ranges
+        within = lines[max(0, bisect_right(starts, start) - 1) : bisect_right(starts, end - 1)]
+        return {each.origin.file for each in within if each}
 
     @cached_property
     def _ranges(self) -> tuple[list[int], list[Lines | None]]:
@@ -112,12 +125,14 @@ class _Table:
         starts = sorted(ranges)
         return starts, [ranges[start] for start in starts]
 
-    def _sequences(self) -> Iterator[list[_Row]]:
+    @cached_property
+    def files(self) -> list[str]:
+        """The files in the table's header, by their numbers. This also reads the rest of the header."""
         reader = self._reader
         reader.at = self._header_at
         version = reader.integer(2)
         reader.at += 2 * (version >= 5)  # the sizes of an address and of a segment selector
-        program_at = reader.integer(self._offset_bytes) + reader.at
+        self._program_at = reader.integer(self._offset_bytes) + reader.at
         self._step = reader.integer(1)
         reader.at += version >= 4  # the operations in one instruction
         self._starts_as_statement = bool(reader.integer(1))
@@ -125,8 +140,11 @@ class _Table:
         self._operand_counts = [0, *(reader.integer(1) for _ in range(reader.integer(1) - 1))]
         if not self._line_range:
             raise ValueError("a line table is damaged")
-        files = self._files() if version >= 5 else self._files_before_version_5()
-        reader.at = program_at
+        return self._files() if version >= 5 else self._files_before_version_5()
+
+    def _sequences(self) -> Iterator[list[_Row]]:
+        files, reader = self.files, self._reader
+        reader.at = self._program_at
         while reader.at < self.end:
             yield list(self._sequence(files))
 
@@ -198,6 +216,8 @@ class LineTables:
     """The line tables of a program. Raises one of `elf.MALFORMED`."""
 
     def __init__(self, elf: Elf) -> None:
+        self._elf = elf
+        self._tables: list[_Table] = []
         data = _content_of(elf, ".debug_line")
         strings = {form: _content_of(elf, name) for form, name in STRING_SECTIONS.items()}
         self._tables_at: dict[int, list[_Table]] = {}  # by the addresses at which their sequences begin
@@ -206,16 +226,76 @@ class LineTables:
             table = _Table(data, start, strings)
             for address in SET_ADDRESS.findall(data, start, table.end):
                 self._tables_at.setdefault(int.from_bytes(address, "little"), []).append(table)
+            self._tables.append(table)
             start = table.end
         self._starts = sorted(self._tables_at)
 
     def lines_at(self, address: int) -> Lines | None:
+        return next(filter(None, (table.lines_at(address) for table in self._tables_near(address))), None)
+
+    def _tables_near(self, address: int) -> Iterator[_Table]:
         index = bisect_right(self._starts, address)
         for start in reversed(self._starts[max(0, index - TABLES_TRIED) : index]):
-            for table in self._tables_at[start]:
-                if lines := table.lines_at(address):
-                    return lines
+            yield from self._tables_at[start]
+
+    @property
+    def files(self) -> set[str]:
+        """The paths of all source files, each with the directory in which it was compiled."""
+        return {path for paths in self._paths.values() for path in paths.values()}
+
+    def has_line_from(self, function: Function, files: Set[str]) -> bool | None:
+        """Return whether a function has a line from one of some `files`, or None if it has no lines."""
+        # Where each function begins a sequence, as in Rust, this spares the decoding of most tables.
+        tables = self._tables_at.get(function.start)
+        if tables and all(files.isdisjoint(self._paths[table].values()) for table in tables):
+            return False
+        for table in self._tables_near(function.start):
+            if table.lines_at(function.start):
+                within = table.files_within(function.start, function.end)
+                return any(self._paths[table][file] in files for file in within if file)
         return None
+
+    @cached_property
+    def _paths(self) -> dict[_Table, dict[str, str]]:
+        """For each table, the whole path of each file."""
+        directories = dict(_compilation_directories(self._elf))
+        return {
+            table: {file: posixpath.join(directories.get(table.start, ""), file) for file in table.files if file}
+            for table in self._tables
+        }
+
+
+def _compilation_directories(elf: Elf) -> Iterator[tuple[int, str]]:
+    """Yield the position of each line table before DWARF 5, with the directory that its paths are relative to."""
+    units, layouts, strings = (_content_of(elf, name) for name in (".debug_info", ".debug_abbrev", ".debug_str"))
+    reader = _Reader(units, 0)
+    while reader.at < len(units):
+        length, offset_bytes = reader.length()
+        end = reader.at + length
+        if reader.integer(2) < 5:
+            layout = _Reader(layouts, reader.integer(offset_bytes))
+            reader.integer(1)  # the size of an address
+            values = dict(_attributes(reader, layout, offset_bytes, strings))
+            if LINE_TABLE_ATTRIBUTE in values:
+                yield int(values[LINE_TABLE_ATTRIBUTE]), str(values.get(DIRECTORY_ATTRIBUTE, ""))
+        reader.at = end
+
+
+def _attributes(entry: _Reader, layout: _Reader, offset_bytes: int, strings: bytes) -> Iterator[tuple[int, int | str]]:
+    """Yield the attributes of an entry in .debug_info. Forms that are not listed have the size of an offset."""
+    wanted, code = entry.varint(), None
+    while code != wanted:
+        code, _tag, _has_children = layout.varint(), layout.varint(), layout.integer(1)
+        forms = list(iter(lambda: (layout.varint(), layout.varint()), (0, 0)))
+    for attribute, form in forms:
+        if form == FORM_STRING:
+            yield attribute, entry.string()
+        elif form == FORM_STRING_OFFSET:
+            yield attribute, _Reader(strings, entry.integer(offset_bytes)).string()
+        elif form in (FORM_UNSIGNED, *INDEX_FORMS):
+            yield attribute, entry.varint()
+        else:
+            yield attribute, entry.integer(UNIT_FORM_BYTES.get(form, offset_bytes))
 
 
 def _content_of(elf: Elf, name: str) -> bytes:

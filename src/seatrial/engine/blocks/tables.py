@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import struct
+from collections import defaultdict
 from collections.abc import Iterator
 from enum import IntEnum
 from typing import Final
@@ -12,6 +13,7 @@ from seatrial.engine.blocks.decoding import Decoded
 from seatrial.engine.blocks.disassembly import decoder_for
 from seatrial.engine.blocks.elf import MALFORMED, Elf, Function
 from seatrial.engine.blocks.functions import Origin, Program
+from seatrial.engine.blocks.project import project_functions
 from seatrial.engine.blocks.traits import Trait
 
 HEADER: Final = struct.Struct("15sB")
@@ -24,6 +26,8 @@ SYNCHRONIZING_NAMES: Final = re.compile(
     r"|^__aarch64_(cas|swp|ld)"
     r"|^(pthread_(cond|spin)|sem|mtx|cnd)_|^(internal/)?sync\.|^runtime\.(chansend|chanrecv|closechan|select)"
 )
+# These functions never return, so their locks do not make a caller synchronize.
+FAILING_NAMES: Final = re.compile(r"panic|abort|throw|[Uu]nwind|_fail|alloc_error")
 GOROUTINE_STARTERS: Final = re.compile(
     r"(runtime\.newproc|(time|context)\.AfterFunc|sync\.\(\*WaitGroup\)\.Go|testing\.\(\*T\)\.Parallel)$"
 )
@@ -40,7 +44,7 @@ class SpareThreads(IntEnum):
     OF_RUST_TESTS = 2  # The harness runs each test in a thread, and waits for it.
 
 
-def table_of(content: bytes) -> bytes:
+def table_of(content: bytes, *, of_command: bool = False) -> bytes:
     """Encode the places in an ELF file at which the engine may set breakpoints, as a table.
 
     The table of an interpreter holds only the name of its language. That of a file that cannot be parsed is empty, so
@@ -51,7 +55,8 @@ def table_of(content: bytes) -> bytes:
         if language := program.interpreted_language:
             return HEADER.pack(language.encode(), SpareThreads.NONE)
         entries = []
-        for address, traits in sorted((_python_locks(program.elf) | find_blocks(program)).items()):
+        blocks = find_blocks(program, of_command=of_command)
+        for address, traits in sorted((_python_locks(program.elf) | blocks).items()):
             offset = program.elf.offset_of(address)
             original_code = content[offset : offset + 8]
             entries.append(ENTRY.pack(offset, traits, original_code))
@@ -66,10 +71,13 @@ def _spare_threads(program: Program) -> SpareThreads:
     return SpareThreads.OF_RUST_TESTS if RUST_TESTS_MARK in program.elf.content else SpareThreads.NONE
 
 
-def find_blocks(program: Program) -> dict[int, int]:
+def find_blocks(program: Program, *, of_command: bool = False) -> dict[int, int]:
     """Return the `Trait` flags of each address that gets a breakpoint.
 
     In a language's runtime, only the instructions that the engine must emulate, such as cpuid, get one.
+
+    A node of a trial is under test as a whole, wherever it was built, so the names of its functions show its own code.
+    The own code of a command is that of its project, and a call into a dependency that locks counts as a lock.
     """
     # Breakpoints change the code, so they are unsafe if the loader patches it or the program verifies its hash.
     if program.elf.has_relocated_code or SELF_CHECK in program.elf.content:
@@ -87,13 +95,19 @@ def find_blocks(program: Program) -> dict[int, int]:
         if not is_runtime:
             disassembly.instructions.clear()  # They are not needed, and would take gigabytes for a large program.
             decoded[function] = disassembly
-    synchronizing = _synchronizing_targets(program, decoded)
+    synchronizing = synchronizing_for_own = _synchronizing_targets(program, decoded)
+    if of_command:
+        own = project_functions(program)
+        dependencies = {function: found for function, found in decoded.items() if function not in own}
+        synchronizing_for_own = _with_callers(program.elf, dependencies, synchronizing)
+    else:
+        own = {function for function in decoded if program.origin_of(function) is Origin.OWN}
     starters = {function.start for function in program.go.functions if GOROUTINE_STARTERS.match(function.name)}
     for function, disassembly in decoded.items():
-        is_users_code = program.origin_of(function) is Origin.OWN  # as opposed to a library's
-        origin_flag = Trait.OWN_CODE.value if is_users_code else 0
+        origin_flag = Trait.OWN_CODE.value if function in own else 0
+        targets = synchronizing_for_own if function in own else synchronizing
         traits = dict.fromkeys(disassembly.blocks, origin_flag)
-        traits |= dict.fromkeys(_near_sync(disassembly, synchronizing), origin_flag | Trait.NEAR_SYNC.value)
+        traits |= dict.fromkeys(_near_sync(disassembly, targets), origin_flag | Trait.NEAR_SYNC.value)
         traits |= dict.fromkeys(disassembly.pauses, Trait.PAUSE.value)
         for call in disassembly.calls:
             if call.target in starters and call.next_address in traits:
@@ -129,6 +143,26 @@ def _synchronizing_targets(program: Program, decoded: dict[Function, Decoded]) -
     small = {function.start: found for function, found in decoded.items() if _is_small(function)}
     for _ in range(WRAPPER_DEPTH):
         targets |= {start for start, found in small.items() if any(_near_sync(found, targets))}
+    return targets
+
+
+def _with_callers(elf: Elf, functions: dict[Function, Decoded], synchronizing: set[int]) -> set[int]:
+    """Add to some targets of calls the `functions` that reach one of them or an atomic instruction, at any depth."""
+    returning = {
+        function.start: found for function, found in functions.items() if not FAILING_NAMES.search(function.name)
+    }
+    callers = defaultdict(list)
+    for start, found in returning.items():
+        for call in found.calls:
+            callers[call.target].append(start)
+    for slot, function in elf.local_slots().items():
+        callers[function].append(slot)
+    targets: set[int] = set()
+    pending = [*synchronizing, *(start for start, found in returning.items() if found.around_atomics)]
+    while pending:
+        if (target := pending.pop()) not in targets:
+            targets.add(target)
+            pending += callers[target]
     return targets
 
 

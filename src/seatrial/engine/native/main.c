@@ -49,6 +49,10 @@ static void add_hold(const char *text) {
     if (!add_planned_hold(text)) usage();
 }
 
+static void add_ranking(const char *text) {
+    if (!set_ranking(text)) usage();
+}
+
 static void add_place_of_spin(const char *text) {
     if (!add_spin_place(text)) usage();
 }
@@ -102,6 +106,7 @@ static void parse(int argc, char **argv) {
         {"finds_spins", 1, NULL, 'f'},
         {"spin_place", 1, NULL, 'q'},
         {"hold", 1, NULL, 'o'},
+        {"ranking", 1, NULL, 'j'},
         {"layer", 1, NULL, 'l'},
         {"stand_in", 1, NULL, 'N'},
         {"known_hash", 1, NULL, 'F'},
@@ -157,6 +162,7 @@ static void parse(int argc, char **argv) {
         case 'f': options.finds_spins = number(optarg); break;
         case 'q': add_place_of_spin(optarg); break;
         case 'o': add_hold(optarg); break;
+        case 'j': add_ranking(optarg); break;
         case 'l': add_layer(optarg); break;
         case 'N': options.stand_ins[options.stand_in_count++] = optarg; break;
         case 'F': options.known_hashes[options.known_hash_count++] = optarg; break;

@@ -1,8 +1,8 @@
 /* What the engine needs from a processor architecture. Each has a header and a source file in arch/.
  *
- * The header defines constants, the type `Vectors`, the function `raw_call`, and the macros PC, SP, FP, RESULT and
- * CALL_NUMBER, which name a member of `Regs`. arch/x86_64.h describes them. It uses no function of the C library,
- * because the vDSO and the subreaper include it too.
+ * The header defines constants, the type `Vectors`, the function `raw_call`, and the macros PC, SP, FP, GOROUTINE,
+ * RESULT and CALL_NUMBER, which name a member of `Regs`. arch/x86_64.h describes them. It uses no function of the C
+ * library, because the vDSO and the subreaper include it too.
  */
 #pragma once
 #include <stdbool.h>

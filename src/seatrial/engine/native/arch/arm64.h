@@ -10,6 +10,7 @@ typedef struct user_fpsimd_struct Vectors;
 #define PC(r) ((r).pc)
 #define SP(r) ((r).sp)
 #define FP(r) ((r).regs[29])
+#define GOROUTINE(r) ((r).regs[28])
 #define RESULT(r) ((r).regs[0])
 #define CALL_NUMBER(r) ((r).regs[8])
 

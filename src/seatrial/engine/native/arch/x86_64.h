@@ -10,6 +10,7 @@ typedef struct user_fpregs_struct Vectors;
 #define PC(regs) ((regs).rip)
 #define SP(regs) ((regs).rsp)
 #define FP(regs) ((regs).rbp)
+#define GOROUTINE(regs) ((regs).r14) /* In Go code, the record of the running goroutine. */
 #define RESULT(regs) ((regs).rax)
 #define CALL_NUMBER(regs) ((regs).rax) /* Before the instruction that makes the call. */
 

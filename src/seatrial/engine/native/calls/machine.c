@@ -1,5 +1,6 @@
 /* The calls that would reveal the host's size or load. They describe the same idle machine everywhere. */
 #include "calls/calls.h"
+#include "holds/holds.h"
 #include "sandbox/sandbox.h"
 
 #include <linux/magic.h>
@@ -8,6 +9,8 @@
 #include <sys/sysinfo.h>
 #include <sys/times.h>
 #include <sys/utsname.h>
+
+#define CPUS_OF_GO 8
 
 #define DISK_BLOCKS (1ul << 24)
 #define DEFAULT_PRIORITY 20
@@ -37,8 +40,10 @@ int cpu_count(void) {
     return is_command() ? COMMAND_CPUS : CPUS;
 }
 
+/* Go runs one goroutine for each CPU, and a held one keeps its CPU. Go starts threads only as it needs them, so
+ * further CPUs cost it little. */
 long call_sched_getaffinity(Thread *t) {
-    u64 mask = (1ul << cpu_count()) - 1;
+    u64 mask = (1ul << (is_command() && runs_go(t->process) ? CPUS_OF_GO : cpu_count())) - 1;
     if ((unsigned)t->call.args[1] < sizeof mask) return -EINVAL;
     TRY(give(t, t->call.args[2], &mask, sizeof mask));
     return (long)sizeof mask;

@@ -8,6 +8,7 @@
 #include <limits.h>
 #include <sys/sysmacros.h>
 
+#define KEPT_OUTPUT_BYTES (16 << 20)
 #define FILE_BYTES_MAX 0x7ffff000ul /* As in Linux. */
 #define MESSAGE_NS MICROSECOND      /* The least time that recvmmsg takes. */
 #define MSG_PROBE 0x10
@@ -204,6 +205,14 @@ static void mirror_output(const char *data, size_t size) {
     }
 }
 
+/* The sandbox's copy of the output is in memory, which a command that prints without end would fill. */
+static void free_old_output(int fd) {
+    struct stat status;
+    MUST(!fstat(fd, &status));
+    if (status.st_blocks * 512 > KEPT_OUTPUT_BYTES)
+        MUST(!fallocate(fd, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, 0, status.st_size));
+}
+
 static off_t offset_of(const Transfer *x) {
     return x->has_offset ? x->offset : -1;
 }
@@ -216,6 +225,7 @@ static long on_file(Thread *t, Transfer *x, char *data, size_t size) {
     if (done <= 0 || (!is_output && !is_error_output(&x->status))) return done;
     note_output(done, !is_output);
     mirror_output(data, done);
+    if (is_command()) free_old_output(x->fd);
     return done;
 }
 

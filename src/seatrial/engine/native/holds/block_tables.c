@@ -104,7 +104,7 @@ static Program *find_by_content(int file, const char *name) {
     program = load_table(path);
     if (!program) return NULL;
     map_put(&by_hash, 0, hash, program);
-    if (is_command()) plan_blocks(program, hash);
+    if (is_command()) plan_blocks(program, hash, name);
     if (omits_coverage) omit_needless_blocks(program);
     report("program %016lx %zu %.*s", hash, program->count, (int)strcspn(name, "\n"), name);
     return program;

@@ -38,6 +38,8 @@ typedef struct Program {
     Block *blocks; /* One for each entry. */
     size_t count;
     bool is_announced;
+    bool is_installed; /* This and the next are set only for a command. */
+    char name[17];     /* The hash of its file. */
 } Program;
 
 /* A mapping of a program. A list is never changed, so a child shares its parent's. The newest mapping is first. */
@@ -51,14 +53,24 @@ static inline const Entry *entry_of(const Block *block) {
     return &block->program->table->entries[block - block->program->blocks];
 }
 
+static inline bool runs_go(const Process *process) {
+    return process->image && process->image->table->spare_threads == THREADS_OF_GO;
+}
+
 typedef enum { AT_BLOCK, BEFORE_CALL, AFTER_CALL, ON_LOOPBACK } Where;
 
-typedef struct Hold {
+typedef struct {
     Where where;
     char name[32]; /* That of the call, or the hash of the program. */
-    u64 offset, visit, duration;
+    u64 offset;    /* That of the block, or the key of the call's object, or 0 for any object. */
+} Place;
+
+typedef struct Hold {
+    Place place;
+    u64 visit, duration;
+    u64 rank; /* If no thread can run, the hold of the highest rank ends. It is 0 unless a ranking has drawn it. */
+    size_t number;
     bool is_slow;
-    const struct Block *block;
 } Hold;
 
 /* block_tables.c */
@@ -125,17 +137,36 @@ void cue_message(int from, int to, size_t size);
 void cue_call(Thread *t);
 
 /* planned_holds.c */
+extern Hold *listed_holds;
+extern size_t listed_count;
 bool add_planned_hold(const char *text);
-void plan_blocks(Program *program, u64 hash);
-void wake_dormant_blocks(const Thread *t);
-bool visit_planned_block(Thread *t, Block *block);
-bool hold_at_call(Thread *t, bool has_returned);
-u64 delay_on_loopback(void);
+bool could_be_overtaken(const Thread *t);
 bool may_await_another(const Thread *t);
+void note_concurrency(void);
+void note_caller(const Thread *t);
+bool hold_at(Thread *t, const Place *place, u64 visit, bool is_ranked);
+void end_hold(Thread *t);
+u64 delay_on_loopback(void);
 bool is_any_thread_held(void);
 _Noreturn void abandon_for_polling(void);
 void stop_at_chosen_hold(void);
 void report_visits(void);
+
+/* block_places.c */
+void plan_blocks(Program *program, u64 hash, const char *path);
+void wake_dormant_blocks(const Thread *t);
+bool visit_planned_block(Thread *t, Block *block);
+void report_block_visits(void);
+
+/* call_places.c */
+bool hold_at_call(Thread *t, bool has_returned);
+void report_call_visits(void);
+
+/* ranks.c */
+bool set_ranking(const char *text);
+u64 last_ranked_visit(void);
+void note_expired_rank(void);
+bool draw_ranked_hold(const Thread *t, const Place *place, u64 visit, Hold *hold);
 
 /* hurrying.c */
 void allow_hurrying(void);

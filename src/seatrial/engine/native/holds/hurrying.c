@@ -6,14 +6,16 @@
  * 2. A Python thread stops waiting for the interpreter's lock, and asks for it.
  * 3. A nap ends.
  * 4. A spinning thread looks again, if another thread has run since it last did.
- * 5. The hold that would end first does so now. The spinning threads then look before the next one ends.
+ * 5. The hold of the highest rank, or else the one that would end first, does so now. The spinning threads then look
+ *    before the next one ends.
  */
 #include "holds/holds.h"
 #include "calls/calls.h"
 #include "inspection/inspection.h"
 
-#define NAP_NS_MAX (160 * MICROSECOND) /* A shorter wait does not measure time: it lets other threads run. */
-#define NAPS_PER_HOLD 4                /* Go takes a goroutine from a held thread only after a nap. */
+#define NAP_NS_MAX (160 * MICROSECOND)       /* A shorter wait does not measure time: it lets other threads run. */
+#define RANKED_NAP_NS_MAX (10 * MICROSECOND) /* Ranked holds are many, so they do not wait for Go's monitor thread. */
+#define NAPS_PER_HOLD 4                      /* Go takes a goroutine from a held thread only after a nap. */
 #define SPIN_NS (20 * MICROSECOND)
 #define SPIN_NS_MAX (5 * MILLISECOND)
 
@@ -75,19 +77,19 @@ static bool hurry_python_thread(void) {
 }
 
 /* Return the earliest time at which the thread's call may end if it is only a nap, and otherwise NEVER. */
-static u64 end_of_nap(const Thread *t) {
+static u64 end_of_nap(const Thread *t, u64 longest) {
     const Call *call = &t->call;
     if (!t->blocked || t->dead || t->process->paused || t->hurried_naps == NAPS_PER_HOLD) return NEVER;
     u64 duration = call->deadline - call->began;
     if (call->number == SYS_nanosleep) peek_time(t, call->args[0], 1, &duration); /* The engine prolongs this one. */
-    return duration <= NAP_NS_MAX ? call->began + duration : NEVER;
+    return duration <= longest ? call->began + duration : NEVER;
 }
 
-static bool hurry_napping_thread(void) {
+static bool hurry_napping_thread(const Hold *hold) {
     Thread *first = NULL;
     u64 first_end = NEVER;
     EACH_THREAD(t) {
-        u64 end = end_of_nap(t);
+        u64 end = end_of_nap(t, hold->rank ? RANKED_NAP_NS_MAX : NAP_NS_MAX);
         if (end < first_end) first = t;
         first_end = MIN(first_end, end);
     }
@@ -106,11 +108,16 @@ static bool hurry_spinning_thread(void) {
     return false;
 }
 
+static bool goes_before(const Thread *t, const Thread *other) {
+    if (t->hold->rank != other->hold->rank) return t->hold->rank > other->hold->rank;
+    return t->delayed_until < other->delayed_until;
+}
+
 static Thread *first_held_for_order(void) {
     Thread *first = NULL;
     EACH_THREAD(t) {
         if (!t->hold || t->hold->is_slow || !is_delayed(t, PLANNED_HOLD)) continue;
-        if (!first || t->delayed_until < first->delayed_until) first = t;
+        if (!first || goes_before(t, first)) first = t;
     }
     return first;
 }
@@ -119,7 +126,7 @@ static Thread *first_held_for_order(void) {
 bool advance_without_waiting(void) {
     Thread *held = first_held_for_order();
     if (!held) return false;
-    if (hurry_waking_thread() || hurry_python_thread() || hurry_napping_thread() || hurry_spinning_thread())
+    if (hurry_waking_thread() || hurry_python_thread() || hurry_napping_thread(held->hold) || hurry_spinning_thread())
         return true;
     end_delay(held);
     EACH_THREAD(t) {

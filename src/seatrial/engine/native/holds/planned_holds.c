@@ -1,83 +1,39 @@
-/* Holds the threads of a command at the places that the caller has listed (schedules.py). The rules:
+/* Holds the threads of a command as its schedule says (schedules.py). The rules:
  *
- * 1. A hold names a basic block or a system call, and the number of the visit. A visit counts only if another thread
- *    could take advantage of it.
+ * 1. A hold names a place and the number of the visit. A visit counts only if another thread could take advantage of
+ *    it. Each kind of place counts its own visits (block_places.c, call_places.c), and passes them to `hold_at`.
  * 2. Counting changes nothing. A run is therefore the same with or without the holds that it does not reach, and with
  *    or without a survey, which counts the first visits to every block.
  * 3. A slow hold lasts for its duration, and timers expire meanwhile.
  * 4. Any other hold only changes the order. It ends before the clock would jump to a timer (hurrying.c), or when the
  *    other threads have worked for its duration.
  * 5. A slow hold on loopback stops no thread. From the message with its number on, data arrives late.
+ * 6. Besides its list of holds, a schedule can have a ranking, which draws holds during the run (ranks.c).
  */
 #include "holds/holds.h"
-#include "calls/calls.h"
 #include "inspection/inspection.h"
 
-#define CALLS 512
-#define SURVEYED_NEAR_SYNC 6
-#define SURVEYED_IN_OWN_CODE 2
-#define SURVEYED_BRIEFLY 3
-#define SURVEYED_PYTHON_LOCKS 1000 /* Two blocks stand for all locks of the program. */
+#define HOLDS_WITH_CALLERS 16 /* Ranked holds are many, and to unwind a stack costs more than a hold. */
 
-typedef enum { NO_SURVEY, SURVEY_OF_ALL, SURVEY_OF_LOCKS } Survey;
-
-typedef struct {
-    Block **blocks;
-    size_t count;
-} Blocks;
-
-static Hold *holds;
-static size_t hold_count, begun_count;
-static Blocks dormant, visited; /* A dormant block gets its breakpoint back before the next turn that counts. */
-static u64 call_visits[AFTER_CALL + 1][CALLS];
+Hold *listed_holds;
+size_t listed_count;
+static size_t drawn_count, begun_count;
 static u64 message_count;
 static bool is_concurrent;
 static pid_t inspected, latest_caller;
 
-/* Parse "WHERE NAME OFFSET VISIT DURATION IS_SLOW". */
+/* Parse "WHERE NAME OFFSET VISIT DURATION IS_SLOW RANK". */
 bool add_planned_hold(const char *text) {
-    Hold hold = {0};
+    Hold hold = {.number = listed_count};
     unsigned where, is_slow;
-    int fields =
-        sscanf(text, "%u %31s %lu %lu %lu %u", &where, hold.name, &hold.offset, &hold.visit, &hold.duration, &is_slow);
-    if (fields != 6 || where > ON_LOOPBACK) return false;
-    hold.where = where;
+    int fields = sscanf(text, "%u %31s %lu %lu %lu %u %lu", &where, hold.place.name, &hold.place.offset, &hold.visit,
+                        &hold.duration, &is_slow, &hold.rank);
+    if (fields != 7 || where > ON_LOOPBACK) return false;
+    hold.place.where = where;
     hold.is_slow = is_slow;
-    holds = resize(holds, hold_count + 1, sizeof *holds);
-    holds[hold_count++] = hold;
+    listed_holds = resize(listed_holds, listed_count + 1, sizeof hold);
+    listed_holds[listed_count++] = hold;
     return true;
-}
-
-static void append(Blocks *list, Block *block) {
-    if (!(list->count & (list->count + 1))) list->blocks = resize(list->blocks, 2 * list->count + 2, sizeof block);
-    list->blocks[list->count++] = block;
-}
-
-static uint32_t surveyed_visits(uint32_t traits) {
-    if (options.surveys == NO_SURVEY) return traits & STARTS_GOROUTINE ? 1 : 0; /* It shows concurrency. */
-    if (traits & PYTHON_LOCK) return SURVEYED_PYTHON_LOCKS;
-    if (options.surveys == SURVEY_OF_LOCKS) return traits & (NEAR_SYNC | STARTS_GOROUTINE) ? SURVEYED_BRIEFLY : 0;
-    if (traits & NEAR_SYNC) return SURVEYED_NEAR_SYNC;
-    return traits & OWN_CODE ? SURVEYED_IN_OWN_CODE : 1;
-}
-
-/* Called before a program gets its first breakpoints. Only the blocks whose visits matter get one. */
-void plan_blocks(Program *program, u64 hash) {
-    for (size_t i = 0; i < program->count; i++) {
-        uint32_t traits = program->table->entries[i].traits;
-        Block *block = &program->blocks[i];
-        block->last_visit = surveyed_visits(traits);
-        block->disarmed = !block->last_visit && !(traits & (EMULATED | PAUSE));
-    }
-    for (Hold *hold = holds; hold < holds + hold_count; hold++) {
-        if (hold->where != AT_BLOCK || strtoull(hold->name, NULL, 16) != hash) continue;
-        Block *block = block_with_offset(program, hold->offset);
-        if (!block) continue;
-        block->last_visit = MAX(block->last_visit, hold->visit);
-        block->disarmed = false;
-        hold->block = block;
-    }
-    mark_spin_places(program, hash);
 }
 
 /* A parent that waits for its child, such as a shell, gains nothing if the child is held. */
@@ -87,7 +43,7 @@ static bool could_overtake(const Thread *other, const Thread *t) {
     return !awaits_child || other->process == t->process;
 }
 
-static bool could_be_overtaken(const Thread *t) {
+bool could_be_overtaken(const Thread *t) {
     EACH_THREAD(other) {
         if (could_overtake(other, t)) return true;
     }
@@ -110,29 +66,62 @@ static bool shows_concurrency(const Thread *t) {
     }
 }
 
-/* Called before each turn of a thread. */
-void wake_dormant_blocks(const Thread *t) {
-    if (!dormant.count || !t->process->code || !could_be_overtaken(t)) return;
-    while (dormant.count) rearm(dormant.blocks[--dormant.count]);
+/* Return whether the thread could be waiting for another one of the test's own. */
+bool may_await_another(const Thread *t) {
+    return could_be_overtaken(t) && (is_concurrent || shows_concurrency(t));
 }
 
-static void make_dormant(Block *block) {
-    block->disarmed = true;
-    append(&dormant, block);
+void note_concurrency(void) {
+    is_concurrent = true;
+}
+
+void note_caller(const Thread *t) {
+    latest_caller = t->tid;
 }
 
 static void announce(const Thread *t, const Hold *hold) {
-    report("held %zu %d %d %lu", (size_t)(hold - holds), t->process->pid, t->tid, NOW);
-    report_stack_of(t, "hold");
+    report("held %zu %d %d %lu", hold->number, t->process->pid, t->tid, NOW);
+    report_stack_of(t, "hold", !hold->rank || begun_count < HOLDS_WITH_CALLERS);
     if (++begun_count == options.stop_at_hold) inspected = t->tid;
 }
 
-static void begin(Thread *t, const Hold *hold) {
+static const Hold *find_listed(const Place *place, u64 visit) {
+    for (const Hold *hold = listed_holds; hold < listed_holds + listed_count; hold++) {
+        bool is_alike =
+            hold->visit == visit && hold->place.offset == place->offset && hold->place.where == place->where;
+        if (is_alike && !strcmp(hold->place.name, place->name)) return hold;
+    }
+    return NULL;
+}
+
+/* The numbers of the drawn holds follow those of the listed ones. */
+static const Hold *draw_hold(const Thread *t, const Place *place, u64 visit) {
+    Hold drawn;
+    if (!draw_ranked_hold(t, place, visit, &drawn)) return NULL;
+    drawn.number = listed_count + drawn_count++;
+    report("drawn %d %s %lu %lu %lu 0 %lu", place->where, place->name, place->offset, visit, drawn.duration,
+           drawn.rank);
+    return memcpy(allocate(sizeof drawn), &drawn, sizeof drawn);
+}
+
+/* Called at each counted visit to a place, of which the first has the number 1. Return whether the thread is held. */
+bool hold_at(Thread *t, const Place *place, u64 visit, bool is_ranked) {
+    const Hold *hold = find_listed(place, visit);
+    if (!hold && is_ranked) hold = draw_hold(t, place, visit);
+    if (!hold) return false;
     t->hold = hold;
-    delay_thread(t, PLANNED_HOLD, NOW + hold->duration);
+    t->hold_expiry = NOW + hold->duration;
+    delay_thread(t, PLANNED_HOLD, t->hold_expiry);
     arm_pauses();
     allow_hurrying();
     announce(t, hold);
+    return true;
+}
+
+/* Called when a thread goes on. */
+void end_hold(Thread *t) {
+    if (t->hold && t->hold->rank && NOW >= t->hold_expiry) note_expired_rank();
+    t->hold = NULL;
 }
 
 /* Return how late the next message arrives. A busy Linux leaves that work to a kernel thread, which takes several at
@@ -140,17 +129,12 @@ static void begin(Thread *t, const Hold *hold) {
 u64 delay_on_loopback(void) {
     u64 longest = 0;
     message_count++;
-    for (const Hold *hold = holds; hold < holds + hold_count; hold++) {
-        if (hold->where != ON_LOOPBACK || !hold->is_slow || hold->visit > message_count) continue;
+    for (const Hold *hold = listed_holds; hold < listed_holds + listed_count; hold++) {
+        if (hold->place.where != ON_LOOPBACK || !hold->is_slow || hold->visit > message_count) continue;
         if (hold->visit == message_count) announce(find_thread(latest_caller) ?: threads, hold);
         longest = MAX(longest, hold->duration);
     }
     return longest ? longest - draw(NETWORK, longest / 2) : 0;
-}
-
-/* Return whether the thread could be waiting for another one of the test's own. */
-bool may_await_another(const Thread *t) {
-    return could_be_overtaken(t) && (is_concurrent || shows_concurrency(t));
 }
 
 bool is_any_thread_held(void) {
@@ -163,53 +147,9 @@ bool is_any_thread_held(void) {
 /* End the run, because a thread polls without a call for what a held thread would do (polling.py). */
 _Noreturn void abandon_for_polling(void) {
     EACH_THREAD(t) {
-        if (t->hold && !t->dead) report("polled_for %zu", (size_t)(t->hold - holds));
+        if (t->hold && !t->dead) report("polled_for %zu", t->hold->number);
     }
     finish("polling", 0);
-}
-
-static const Hold *find_at_block(const Block *block) {
-    for (const Hold *hold = holds; hold < holds + hold_count; hold++)
-        if (hold->block == block && hold->visit == block->visits) return hold;
-    return NULL;
-}
-
-/* Called when the thread stands at a block, and its process has lost that breakpoint. Return whether it is held. */
-bool visit_planned_block(Thread *t, Block *block) {
-    bool is_resuming = t->resumes_at == block;
-    if (is_resuming) t->resumes_at = NULL;
-    if (block->disarmed) return false;
-    if (!is_resuming && !could_be_overtaken(t)) {
-        make_dormant(block);
-        return false;
-    }
-    if (!is_resuming && !block->visits++) append(&visited, block);
-    is_concurrent |= entry_of(block)->traits & STARTS_GOROUTINE;
-    const Hold *hold = is_resuming ? NULL : find_at_block(block);
-    if (block->visits >= block->last_visit) block->disarmed = true;
-    else if (hold || step_instruction(t)) rearm(block);
-    else make_dormant(block);
-    if (!hold) return false;
-    t->resumes_at = block;
-    t->held_at = block;
-    begin(t, hold);
-    return true;
-}
-
-/* Called when a thread has arrived at a call, and when that has returned. Return whether the thread is held. */
-bool hold_at_call(Thread *t, bool has_returned) {
-    long number = t->call.number;
-    latest_caller = t->tid;
-    if (!is_command() || number < 0 || number >= CALLS || !could_be_overtaken(t)) return false;
-    is_concurrent = is_concurrent || shows_concurrency(t);
-    Where where = has_returned ? AFTER_CALL : BEFORE_CALL;
-    u64 visit = ++call_visits[where][number];
-    for (const Hold *hold = holds; hold < holds + hold_count; hold++) {
-        if (hold->where != where || hold->visit != visit || strcmp(hold->name, call_name(number))) continue;
-        begin(t, hold);
-        return true;
-    }
-    return false;
 }
 
 /* Called between two steps. */
@@ -220,17 +160,9 @@ void stop_at_chosen_hold(void) {
     reach_stop(t);
 }
 
-/* A count that has reached the last visit that mattered is only a lower bound. */
 void report_visits(void) {
-    for (size_t i = 0; i < visited.count; i++) {
-        const Block *block = visited.blocks[i];
-        report("block_visits %d %u %u %u %d", block->program->number, entry_of(block)->offset, entry_of(block)->traits,
-               block->visits, block->visits >= block->last_visit);
-    }
-    for (long number = 0; number < CALLS; number++) {
-        u64 count = call_visits[BEFORE_CALL][number];
-        if (count) report("call_visits %s %lu", call_name(number), count);
-    }
+    report_block_visits();
+    report_call_visits();
     if (message_count) report("messages %lu", message_count);
     if (is_concurrent) report("concurrent");
 }

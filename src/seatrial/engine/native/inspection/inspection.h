@@ -84,6 +84,6 @@ void report_python_frames(const Thread *t);
 
 /* stacks.c */
 void report_stacks(const char *occasion);
-void report_stack_of(const Thread *t, const char *occasion);
+void report_stack_of(const Thread *t, const char *occasion, bool with_callers);
 char *stack_of(const Thread *t);
 void report_fatal_signal(const Thread *t, int signal);

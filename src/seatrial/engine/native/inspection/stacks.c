@@ -17,14 +17,15 @@ typedef struct {
     u64 sp, pc, self, context, unused, bp, older_bp;
 } Goroutine;
 
-/* Write the frames in known programs, the innermost first. Return whether any lacked call frame information. */
+/* Write the frames in known programs, the innermost first, or without `modules` only that one. Return whether any
+ * lacked call frame information. */
 static bool format_frames(const Thread *t, const Modules *modules, Registers frame, char *text) {
     bool has_frame_pointers = false;
     *text = 0;
     for (int depth = 0; depth < (is_command() ? FRAMES_MAX : FRAMES_MAX_IN_TRIAL); depth++) {
         const Code *code = code_at(t->process, frame.pc);
         if (code) text += sprintf(text, " %d:%lu", code->program->number, frame.pc - code->start + code->offset);
-        Unwound unwound = unwind(t, modules, &frame);
+        Unwound unwound = modules ? unwind(t, modules, &frame) : NO_CALLER;
         if (unwound == NO_CALLER) break;
         has_frame_pointers |= unwound == BY_FRAME_POINTER;
     }
@@ -52,10 +53,10 @@ static bool report_thread(const Thread *t, const Modules *modules, const char *o
     return has_frame_pointers;
 }
 
-void report_stack_of(const Thread *t, const char *occasion) {
+void report_stack_of(const Thread *t, const char *occasion, bool with_callers) {
     Modules modules = {0};
-    if (t->process->code) modules = list_modules(t);
-    report_thread(t, &modules, occasion);
+    if (t->process->code && with_callers) modules = list_modules(t);
+    report_thread(t, with_callers ? &modules : NULL, occasion);
 }
 
 /* Return the frames of a thread that is in a call. The caller frees them. */

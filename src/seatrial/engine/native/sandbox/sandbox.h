@@ -9,7 +9,7 @@
 #define OUTPUT_FILE "/seatrial/output"
 
 #define COMMAND_NODE 1
-#define COMMAND_CPUS 4 /* Go runs this many goroutines at once, so three of them can be held. */
+#define COMMAND_CPUS 4
 #define CHANGES_DIRECTORY "/seatrial/changes"
 #define ERRORS_FILE "/seatrial/errors"
 

@@ -186,7 +186,7 @@ static void step(Thread *t) {
     t->blocked = false;
     if (t->tid == t->process->pid) t->process->leader_first = false;
     if (t->call.held_until > NOW) return;
-    t->hold = NULL;
+    end_hold(t);
     bool can_run = true;
     if (t->in_call) can_run = finish_call(t) && !hold_at_call(t, true);
     if (can_run && !t->process->paused) take_turn(t); /* A process can stop itself. */

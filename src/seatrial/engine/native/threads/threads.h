@@ -83,10 +83,11 @@ typedef struct {
     struct Inode *synced;
     bool syncs_disk;
     const struct Socket *lingering;
-    u64 held_until, rule; /* The call does not begin before this time, because of this rule or of a site. */
-    int error;            /* The error with which a rule fails the call. */
-    bool expires_early;   /* Whether its timeout counts as passed, although the clock has not moved. */
-    bool is_cut_short;    /* Whether a rule lets the call write only half of its data. */
+    u64 held_until, rule;  /* The call does not begin before this time, because of this rule or of a site. */
+    int error;             /* The error with which a rule fails the call. */
+    bool expires_early;    /* Whether its timeout counts as passed, although the clock has not moved. */
+    bool is_cut_short;     /* Whether a rule lets the call write only half of its data. */
+    struct Object *object; /* The file or socket that a command uses (holds/call_places.c), or NULL. */
 } Call;
 
 /* Why a thread must wait although it is not blocked. */
@@ -119,6 +120,7 @@ typedef struct Thread {
     u64 last_file_call; /* A hash of its latest file operation. */
     u64 hold_debt_until;
     const struct Hold *hold;  /* The planned hold that has ended its latest step, if any. */
+    u64 hold_expiry;          /* The time at which that hold runs out, unless it is ended sooner. */
     struct Block *resumes_at; /* The block of that hold, whose visit has been counted already. */
     int hurried_naps;         /* The number of its waits that were cut short since a planned hold began. */
     int spins;                /* The number of its counted visits in this turn, at a `pause` or a spin place. */
