@@ -116,7 +116,7 @@ def environment(packages: Packages, say: Log) -> dict[str, str]:
         side.setdefault("PATH", []).extend(_directories(place, PROGRAM_DIRECTORIES))
         first["LD_LIBRARY_PATH"] += _directories(place, LIBRARY_DIRECTORIES)
     if conda:
-        fetch, check = partial(managers.fetch_conda, list(conda)), partial(_check_conda, set(conda.values()))
+        fetch, check = partial(managers.fetch_conda, list(conda)), partial(_check_programs, set(conda.values()))
         first["PATH"].append(_install("conda", list(conda), fetch, say, check) / "usr" / "bin")
     if packages.maven:
         place = _install("maven", packages.maven, partial(managers.fetch_maven, packages.maven), say)
@@ -283,15 +283,6 @@ def _damage(place: Path, check: Callable[[Path], None] | None = None) -> str | N
     except (OSError, msgspec.DecodeError, CannotInstall) as error:
         return str(error)
     return None
-
-
-def _check_conda(programs: Collection[str], place: Path) -> None:
-    """Also reject an environment that release 0.2 renamed, if its programs look for files at the old path."""
-    _check_programs(programs, place)
-    history, old = place / "usr/conda-meta/history", b"/fresh/usr/"
-    for program in programs if history.exists() and old in history.read_bytes() else ():
-        if old + b"share" in (place / "usr/bin" / program).read_bytes():
-            raise CannotInstall(f"{program} was installed for another directory")
 
 
 def _check_programs(programs: Collection[str], place: Path) -> None:
