@@ -181,6 +181,7 @@ class Attendance:
         return ""
 
     def _outsiders(self) -> set[int]:
+        """Return the nodes that no run has shown to take part."""
         return self._lacking(OmissionKind.NODE, CountKind.PARTICIPANTS)
 
     def _lacking(self, omitted: OmissionKind, proof: CountKind) -> set[int]:

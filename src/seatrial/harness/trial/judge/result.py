@@ -162,7 +162,7 @@ def identity_of_crash(crash: NodeExited, site: CrashSite | None = None) -> dict[
         root = LoggedError(signal.Signals(-crash.exit_status).name)
     else:
         root = root_cause_in(without_colors(crash.log_tail))
-    frame = root.frame or (site and (site.root_frame or site.frame))
+    frame = root.frame if site is None else root.frame or site.root_frame or site.frame
     identity: dict[str, Json] = {"error": error_of_signature(root.message, frame, root.wrapper)}
     return identity | {"place": frame.place, "location": frame.location} if frame else identity
 
