@@ -9,11 +9,17 @@ import socket
 import stat
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
 
 import pytest
 from tests import warm
+
+from seatrial.engine import output
+from seatrial.engine.schedules import Schedule
+from seatrial.stress.runs import Rules, Runner
+from seatrial.stress.suites.model import Case, Invocation
 
 pytestmark = pytest.mark.slow
 
@@ -162,13 +168,14 @@ def test_a_cache_that_is_not_writable_names_its_variable(project):
     assert "set XDG_CACHE_HOME" in project.stress("true", XDG_CACHE_HOME=str(project.root / "file"))["reason"]
 
 
-@pytest.mark.full
-def test_only_the_start_and_the_end_of_a_long_output_are_kept(project):
-    def printing(end):
-        return "sh", "-c", f"echo start; yes {'x' * 999} | head -c 20000000; echo; {end}"
-
-    assert project.stress(*printing("echo end"), runs=1)["cases"][0]["last_line"] == "end"
-    assert "printed over 16 MiB" in project.stress(*printing("true"), runs=1, options=["--fail-on=lost"])["reason"]
+@pytest.mark.parametrize(("size", "fail_on"), [(100, "lost"), (100_000, None), (100_000, "lost")])
+def test_a_pattern_cannot_be_checked_in_an_output_whose_middle_was_omitted(project, monkeypatch, size, fail_on):
+    monkeypatch.setattr(output, "KEPT_BYTES", 1 << 14)
+    arguments = ("sh", "-c", f"echo start; printf %{size}s; echo end >&2")
+    case = Case(name="sh", invocation=Invocation(arguments=arguments, directory=str(project.root), environment={}))
+    run = Runner(case, Rules(fail_on=fail_on), threading.Event(), limit_s=60).run(Schedule(1))
+    assert (run.outcome.stdout[:5], run.outcome.stderr, len(run.outcome.output) < 40_000) == (b"start", b"end\n", True)
+    assert run.reading.is_incomplete is (size > 100 and fail_on is not None)
 
 
 @pytest.mark.full

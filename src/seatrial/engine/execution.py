@@ -18,6 +18,7 @@ from seatrial.engine.departures import Departures
 from seatrial.engine.loops import Loop
 from seatrial.engine.output import OutputFile, kept_position
 from seatrial.engine.stacks import Stack
+from seatrial.errors import CannotRunHere
 from seatrial.lifetimes.processes import open_pidfd
 
 WORK_DIRECTORY: Final = Path("/seatrial/run")
@@ -278,6 +279,7 @@ def execute_until(
             has_ended = _await_exit(process, must_stop, streams)
         finally:
             stop_engine(process)
+        _require_space(report)  # Otherwise, the output may be cut.
         execution = read_report(process, report, errors)
         if not has_ended and execution.ending == "failed":  # It was too early for the engine to handle the signal.
             execution = Execution(ending="interrupted")
@@ -327,24 +329,19 @@ def start_engine(
 def read_report(process: subprocess.Popen[bytes], report: IO[bytes], errors: IO[bytes]) -> Execution:
     execution = _parse(os.fsdecode(report.read()).split("\n")[:-1])
     if not execution.failure and (execution.ending == "failed" or process.returncode):
+        _require_space(report)
         errors.seek(0)
         printed = errors.read().decode(errors="replace").strip()[:4000]
         execution.ending = "failed"
         execution.failure = f"the engine ended with status {process.returncode}: {printed or 'no message'}"
-    if not os.fstatvfs(report.fileno()).f_bavail and _is_full(report):  # The report or the output may be cut.
-        execution.ending = "failed"
-        execution.failure = f"{tempfile.gettempdir()}: {os.strerror(errno.ENOSPC)}; free some, or set TMPDIR"
     return execution
 
 
-def _is_full(file: IO[bytes]) -> bool:
-    """Return whether the file cannot grow. Root may use reserved blocks, and some file systems count none."""
-    try:
-        os.pwrite(file.fileno(), bytes(1 << 16), os.fstat(file.fileno()).st_size)
-        os.pwrite(file.fileno(), b"\0", os.fstat(file.fileno()).st_size)  # The first write may be partial.
-    except OSError as error:
-        return error.errno == errno.ENOSPC
-    return False
+def _require_space(file: IO[bytes]) -> None:
+    """Raise CannotRunHere if the file system of a temporary file is full. Some file systems count no blocks."""
+    status = os.fstatvfs(file.fileno())
+    if status.f_blocks and not (status.f_bavail if os.geteuid() else status.f_bfree):
+        raise CannotRunHere(f"{tempfile.gettempdir()}: {os.strerror(errno.ENOSPC)}; free some, or set TMPDIR")
 
 
 def stop_engine(process: subprocess.Popen[bytes]) -> None:

@@ -163,8 +163,10 @@ class Store:
 
 def unstored(result: StressResult, error: OSError) -> StressResult:
     """Return a result whose failures could not be published. Its verdict stands."""
-    # A move between file systems collects the error of each file as text.
-    reason = error.args[0][0][-1] if isinstance(error, shutil.Error) else explain(error)
+    # A move between file systems collects the error of each file as text, such as "[Errno 28] REASON: PATHS".
+    reason = (
+        error.args[0][0][-1].partition("] ")[2].partition(":")[0] if isinstance(error, shutil.Error) else explain(error)
+    )
     note = f"it could not be stored: {reason}; choose a directory with --out"
     result = _with_each_failure(result, lambda one: structs.replace(one, directory="", notes=(*one.notes, note)))
     notes = result.notes if result.findings or result.doubted else (note, *result.notes)

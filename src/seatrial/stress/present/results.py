@@ -42,7 +42,7 @@ def result_of(
     suite.leave_out("leak check", sum(track.omits_leak_check for one in programs for track in one.tracks))
     notes = [*suite.notes, *_notes_on_limits(programs)]
     tracks = [one for program in programs for track in program.tracks for one in (track, *track.subtests)]
-    least = _least_schedules(tracks) if end is not End.FAILED_FAST else None
+    least = _least_schedules(tracks) if end is End.USUAL else None
     lacks_schedules = least is not None and least < AMPLE_SCHEDULES
     if not settings.sought and end is End.USUAL:
         notes += _notes_on_whole_programs(programs)

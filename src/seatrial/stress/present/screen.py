@@ -145,6 +145,7 @@ def _remarks(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
         yield row("costly", f"{names}: put off until the cheap tests had run", keep=keep, rank=EXTRAS)
     if result.least_schedules is not None:
         text = f"each concurrent test had at least {plural(result.least_schedules, 'schedule')}"
+        text = text if result.least_schedules else "some tests or subtests had no schedule of their own"
         if result.sufficient_time_limit_s:
             text += f"; --runs {AMPLE_SCHEDULES} would need about {as_option(result.sufficient_time_limit_s)}"
         yield row("time", text, keep=2, rank=CAUSES)
