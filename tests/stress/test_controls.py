@@ -1,9 +1,13 @@
 import threading
+from dataclasses import replace
 
 import pytest
 
-from seatrial.engine.schedules import Planner, Schedule
+from seatrial.engine.schedules import Hold, Place, Planner, Schedule, Where
 from seatrial.stress import controls
+from seatrial.stress.follow_up import follow_up
+from seatrial.stress.judging import Standing
+from seatrial.stress.observations import judgement_of
 from seatrial.stress.result import Phase
 from seatrial.stress.runs import Rules, Runner
 from seatrial.stress.suites.model import Case, Invocation
@@ -23,3 +27,16 @@ def test_a_variation_that_works_far_more_than_the_failing_run_is_abandoned(proje
     assert controls.look_again(inquiry, Schedule(2))
     project.write("busy", "")
     assert controls.look_again(inquiry, Schedule(2)) is None
+
+
+@pytest.mark.parametrize("may_shrink", [True, False])
+def test_a_failure_is_judged_even_if_no_time_remains_to_shrink_it(project, may_shrink):
+    case = Case(name="test", invocation=Invocation(arguments=("false",), directory=str(project.root), environment={}))
+    runner = Runner(case, Rules(), threading.Event(), limit_s=600)
+    track = Track(case, runner, Planner(1), main_phase=Phase.ORDER, window=1)
+    drawn = track.begin()
+    held = Schedule(1, (Hold(Place(Where.BEFORE_CALL, "futex"), 1, 1000),))
+    (suspect,) = track.add(drawn, replace(runner.run(drawn.schedule), schedule=held))
+    inquiry = Inquiry(ProgramTracks([track]), track, suspect)
+    follow_up(inquiry, lambda: may_shrink)
+    assert (judgement_of(inquiry).standing, suspect.is_shrunk) == (Standing.COUNTS, may_shrink)

@@ -40,6 +40,7 @@ from seatrial.text.wording import plural
 
 POLL_S: Final = 0.1
 RUNS_IN_FLIGHT_PER_WORKER: Final = 4  # If there are few cases, this many may overtake a slow run.
+SHRINKING_S: Final = 20  # A failure is shrunk for this long even after the usual time. No verdict needs that.
 WRITABLE_MAX: Final = 16
 COVERAGE_FILES: Final = ("*.gcda", "*.profraw", "*/.coverage", "*/.coverage.*", "*/coverage.xml", "*/jacoco.exec")
 
@@ -130,7 +131,8 @@ class Session:
         if isinstance(task, Scheduled):
             return self._run_scheduled(task)
         if isinstance(task, FollowUp):
-            follow_up(task.inquiry)
+            ends_s = max(self._settings.usual_s, self._spent_s + SHRINKING_S)
+            follow_up(task.inquiry, may_shrink=lambda: self._spent_s < ends_s)
         else:
             run_controls(task.inquiry, Moment.AFTER_OTHER_TESTS)
         if not has_due_control(task.inquiry, Moment.AFTER_OTHER_TESTS):
