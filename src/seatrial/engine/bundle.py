@@ -341,7 +341,7 @@ class Bundle:
 
 
 def is_on_host(entry: Entry) -> bool:
-    """Return whether this host has a file at the same path. A bundle of release 0.4.0 also gives its digest."""
+    """Return whether this host has a file at the same path, and with the same digest if the entry has one."""
     path = Path(entry.path)
     try:
         return path.is_file() and entry.content in ("", digest_of(path.read_bytes()))

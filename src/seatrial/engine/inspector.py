@@ -62,7 +62,7 @@ class Inspector:
         self.processes.clear()
         for packet in iter(self._receive, b"end"):
             if packet == b"done":
-                raise CannotInspect("the node is down at this time, and the engine of release 0.4.0 cannot wait for it")
+                raise CannotInspect("the node is down at this time, and the engine of this bundle cannot wait for it")
             node, pid, program, *arguments = os.fsdecode(packet).rstrip("\0").split("\0")
             if not any(Path(argument).stem == "subreaper" for argument in arguments):
                 self.processes.append(Process(int(node), int(pid), program, tuple(arguments)))

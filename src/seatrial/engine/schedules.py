@@ -1,4 +1,4 @@
-"""The schedules of a command, and the choice of their holds. `native/holds/planned_holds.c` carries them out.
+"""The schedules of a command, and the choice of their holds. `native/holds` carries them out.
 
 Most schedules are ranked: the engine gives each thread a priority, and holds it at each place of the project's own code
 next to a lock, and at each call on an object that the test changes. The others have a few holds that are drawn before
@@ -40,7 +40,6 @@ HOLDS_MAX: Final = 64
 VISITS_PER_HOLD: Final = 3
 # A hold that only changes the order ends after the other threads have worked for this long.
 ORDER_NS: Final = (20_000, 4_000_000)
-DELAYS_NS: Final = tuple(ms * 1_000_000 for ms in (1, 4, 15, 50, 150, 500))  # the steps in which delays grow
 SLOW_HOLDS_MAX: Final = 4
 DELAY_SPREAD: Final = 8  # The delays of a schedule are between this fraction of the longest one allowed, and that.
 LOOPBACK_SHARE: Final = 1 / 4  # of the schedules with a delay, if threads can be held too

@@ -122,8 +122,7 @@ static bool is_executable(const Thread *t, u64 address) {
     return is_found;
 }
 
-/* Report a signal's stack once more if it follows a call through a bad pointer, or the program is a static build.
- * The first report remains, because release 0.6 took its signatures from it. */
+/* Report a signal's stack once more if it follows a call through a bad pointer, or the program is a static build. */
 static void report_cause(const Thread *t, Modules *modules) {
     Regs regs = t->regs;
     if (!t->in_call) get_registers(t->tid, &regs);
