@@ -32,6 +32,8 @@ from seatrial.harness.trial.judge.conditions import NOTHING_ACKNOWLEDGED
 
 pytestmark = pytest.mark.slow
 SEEN = ItemEvidence(Needs.MET, "<b>seen</b>")
+OF_KILLS = ["follower-down", "leader-killed", "restart", "snapshot"]
+OF_KILLS += ["quorum-lost", "leader-and-follower", "three-leaders", "large-value"]
 
 
 def pool_of(rule=sound, shown=SEEN, cpu_s=2.0, **options):
@@ -51,21 +53,21 @@ def names_in(result, state):
 def test_the_list_is_complete_before_its_one_bug_is_shrunk(tmp_path, width):
     pool = pool_of(loses_after_kill, width=width)
     result = search_in(tmp_path / "a", pool, budget_s=10)
-    assert names_in(result, ItemState.FAILED) == ["follower-down", "leader-killed", "restart", "snapshot"]
+    assert names_in(result, ItemState.FAILED) == OF_KILLS
     assert len(result.findings) == 1
-    assert [job.seed // 1_000_000 for job in pool.started[:5]] == [1, 2, 3, 6, 8]
+    assert [job.seed // 1_000_000 for job in pool.started[:9]] == [1, 2, 8, 3, 6, 10, 12, 13, 17]
     assert replayed(journals_in(tmp_path / "a")[0]).shown_checklist() == result.checklist
     assert "FAILED      all nodes restart" in format_summary("s", result, verbose=True)
     assert "&lt;b&gt;seen" in (tmp_path / "a" / result.report).read_text()
     cases = [case for case in ElementTree.fromstring(format_junit(result)) if case.get("name").startswith("checklist")]
-    assert sorted(case[0].tag for case in cases) == ["failure"] * 4 + ["skipped"] * 4 + ["system-out"]
+    assert sorted(case[0].tag for case in cases) == ["failure"] * 8 + ["skipped"] * 10 + ["system-out"]
 
 
 def test_the_list_takes_nothing_from_the_drawn_trials(tmp_path):
     with_list, without = pool_of(), pool_of()
     search_in(tmp_path / "a", with_list, budget_s=10)
     result = search_in(tmp_path / "b", without, budget_s=10, runs=99)
-    assert [job.trial for job in with_list.started[5:]] == [job.trial for job in without.started]
+    assert [job.trial for job in with_list.started[9:]] == [job.trial for job in without.started]
     assert "not tested  the checklist requires" in format_summary("s", result, verbose=True)
 
 
@@ -93,9 +95,9 @@ def test_a_merged_item_has_failed_if_any_of_its_runs_has(tmp_path):
 @pytest.mark.parametrize(
     ("budget_s", "environment", "writes"),
     [
-        (10, "exact", [200]),
-        (60, "exact", [200, 12_000]),
-        (70, "local", [200, 5_500, 12_000]),
+        (10, "exact", [1200]),
+        (60, "exact", [1200, 12_000]),
+        (70, "local", [1200, 5_500, 12_000]),
     ],
 )
 def test_a_long_search_writes_more_if_it_saw_no_snapshot(tmp_path, budget_s, environment, writes):
@@ -145,7 +147,6 @@ def test_more_time_is_advised_only_if_it_ran_out(problem):
 
 
 STALE, TERM, CRASH = (Signature(name) for name in ("nonlinearizable", "term-went-back", "process-crashed"))
-OF_KILLS = ["follower-down", "leader-killed", "restart", "snapshot"]
 
 
 def test_a_problem_that_needs_no_fault_fails_only_the_first_item(tmp_path):
