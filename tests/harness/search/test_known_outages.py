@@ -60,7 +60,7 @@ def test_later_items_meet_the_finding_and_prove_nothing(tmp_path):
     assert [item.name for item in result.checklist if item.has_met_finding] == OF_KILLS[1:]
     assert names_in(result, ItemState.PASSED) == ["replication"]
     assert ([finding.title for finding in result.findings], result.unknown) == (["majority-stalls after kill"], [])
-    assert "1 passed, 1 failed (finding 1), 3 met finding 1, 4 not tested" in format_summary("s", result)
+    assert "1 passed, 1 failed (finding 1), 7 met finding 1, 10 not tested" in format_summary("s", result)
     assert replayed(journals_in(tmp_path / "a")[0]).shown_checklist() == result.checklist
 
 
@@ -70,10 +70,10 @@ def test_they_get_the_full_wait_if_time_remains(tmp_path, time):
         return stalls_after_kill(trial, kinds) if trial.seed != RESTART_SEED or trial.outage_wait_s else []
 
     pool = pool_with(restart_is_only_slow)
-    pool.seconds_of = lambda job: time["budget_s"] / 30
+    pool.seconds_of = lambda job: time["budget_s"] / 60
     result = search_in(tmp_path / "a", pool, **time)
     assert names_in(result, ItemState.PASSED) == ["replication", "restart"]
-    assert names_in(result, ItemState.FAILED) == ["follower-down", "leader-killed", "snapshot"]
+    assert names_in(result, ItemState.FAILED) == [name for name in OF_KILLS if name != "restart"]
 
 
 @pytest.mark.parametrize("is_only_slow", [False, True])

@@ -96,4 +96,4 @@ def test_disassembling_takes_nothing_from_the_budget(tmp_path):
         pool.seconds_of = lambda job: 30 if job.seed == 0 else 2
         return search_in(root, pool, budget_s=7).trials
 
-    assert (drawn(tmp_path / "a", 0), drawn(tmp_path / "b", 28)) == (1, 4)
+    assert (drawn(tmp_path / "a", 0), drawn(tmp_path / "b", 28)) == (1, 5)
