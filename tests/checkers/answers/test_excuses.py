@@ -95,11 +95,13 @@ class Following(DeclaredStore):
 
 
 class LateShelves(DeclaredStore):
-    """A new shelf shows after a second."""
+    """A new shelf shows late. For those of the first episode, it takes longer than the run has ever seen."""
 
     async def describe(self, client, key):
         shelf = self._shelf(client.node.id, key)
-        return await super().describe(client, "none" if shelf and now() < shelf["created_at"] + 1 else key)
+        is_slow = shelf and not self._restarts and shelf["created_at"] > START_S + 1
+        is_hidden = is_slow or (shelf and now() < shelf["created_at"] + 0.4)
+        return await super().describe(client, "none" if is_hidden else key)
 
 
 class BriefLeases(DeclaredStore):
@@ -171,10 +173,10 @@ def total_of(store, node, shelf):
 
 
 def time_of_loading(store, node, shelf):
-    """Each node applies the first changes at its own time, and then all load them again at once."""
+    """Each node applies the first changes at its own time, and shows that for a while. All load them again at once."""
     if shelf["created_at"] < store._restarted_at:
         return "loaded"
-    return shelf["applied"] if shelf["applied"] < 6 else "applied"
+    return shelf["applied"] if shelf["applied"] < 6 and now() < START_S + 7 else "applied"
 
 
 def second_row(store, node, shelf):
@@ -185,8 +187,9 @@ def second_row(store, node, shelf):
 
 def sweep_of(store, node, shelf):
     """A task runs in each restart, and by chance only after the second also while twins are watched."""
-    again_at = store._restarted_at + 1.5
-    return shelf["created_at"] < (again_at if store._restarts > 1 and now() > again_at else store._restarted_at)
+    again_at = store._restarted_at + 6
+    swept_at = again_at if store._restarts > 1 and now() > again_at else store._restarted_at
+    return {"is_swept": shelf["created_at"] < swept_at, "tags": []}  # The run watches an empty field at its end.
 
 
 FILLS = (ChangeSequence((CREATE, *[Step("fill", {}, timing=Timing.RACING)] * 2)), SEQUENCES[3])
@@ -209,7 +212,7 @@ STORES = {  # with the damage
     "drifts": (shelves("coarse-clock"), "resets-counter"),
     "regrouped": (shelves("leader-flags", nodes=2), "mixes-up"),
     "undeclared-expiry": (shelves("undeclared-expiry", kind=BriefLeases, objects=7), "forgets"),
-    "read-too-soon": (shelves("late-list", episode=1), "list-lost"),
+    "read-too-soon": (shelves("late-list", episode=1, skips_late_data=True), "list-lost"),
     "arrived-late": (shelves(kind=with_field(second_row)), "loses-item"),
     "appeared-late": (shelves(kind=LateShelves), "forgets"),
     "same-drift": (shelves(kind=with_field(sweep_of)), "resets-counter"),

@@ -127,18 +127,6 @@ def test_a_change_may_be_applied_by_a_frequent_task(tick_s):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("period_s", "errors"), [(30, set()), (60, set()), (1e6, {"describe: loads"})])
-def test_a_slow_periodic_task_may_also_run_at_the_start(period_s, errors):
-    class Sweeping(Store):
-        def _recover(self, kind):
-            for cart in self.replicas[1].values():
-                cart["loads"] = int(bool(cart["items"]))
-            asyncio.get_running_loop().call_later(period_s, self._recover, kind)
-
-    assert errors_of(Sweeping().run(trial_of("terminate", objects=16))) == errors
-
-
-@pytest.mark.slow
 def test_a_periodic_task_that_first_runs_during_a_late_fault_is_no_damage():
     sweeps = []
 

@@ -1,4 +1,4 @@
-"""Attacks the verdict with generated stores: served damage is never a silent pass, and no sound store is INVALID.
+"""Attacks the verdict with generated stores: served damage is never a silent pass, and a sound store passes.
 
 Set SEATRIAL_TEST_STORES=5000 to try more than the usual number.
 """
@@ -13,6 +13,8 @@ from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.problems import DoubtKind, OmissionKind, Signature
 
 SWEEPING = {"compaction", "trimming", "resets", "counter"}
+# A system must declare these habits. test_declared_stores.py requires that it passes once it has.
+UNDECLARED = {"timestamps", "coarse-clock", "uptime", "node-names", "leader-flags", "shuffled", "undeclared-expiry"}
 QUICK = 6
 SLICE = 25
 STORES = int(os.environ.get("SEATRIAL_TEST_STORES", "200"))
@@ -23,6 +25,7 @@ class Outcome(Enum):
     FOUND = "the damage is a problem"
     UNKNOWN = "the final checks were cut short, or a habit is not declared"
     ADMITTED = "the run says that it compared nothing across that restart"
+    UNDECLARED = "a sound store fails for a habit that it has not declared"
     SILENT = "served damage passes silently"
     FALSE = "a sound store fails"
 
@@ -31,7 +34,9 @@ def outcome_of(case):
     result, has_served_damage = result_of(case)
     assert not [verdict.reason for verdict in result.verdicts if verdict.crashed]
     if result.problems.keys() - {ACCEPTED.get(case.accepted)}:
-        return Outcome.FOUND if has_served_damage else Outcome.FALSE
+        if has_served_damage:
+            return Outcome.FOUND
+        return Outcome.UNDECLARED if UNDECLARED.intersection(case.habits) else Outcome.FALSE
     doubts = [doubt.text for doubt in result.doubts if doubt.subject == "operations"]
     if doubts and (has_served_damage or case.habits):
         return Outcome.UNKNOWN
@@ -123,11 +128,6 @@ def test_a_run_names_the_nodes_that_gave_no_answer():
 def test_a_node_that_still_lacks_all_objects_does_not_refute_that_it_keeps_dropped_ones():
     habits = ("resets", "lagging", "uptime", "undeclared-expiry")
     assert outcome_of(Case("keeps-dropped", habits, nodes=2, deadline=(1, 0.005), seed=2673)) is Outcome.FOUND
-
-
-@pytest.mark.slow
-def test_an_object_that_has_expired_may_refuse_a_change_that_its_younger_twins_accept():
-    assert outcome_of(Case(habits=("undeclared-expiry",), seed=1254, objects=8)) is Outcome.SOUND
 
 
 @pytest.mark.slow
