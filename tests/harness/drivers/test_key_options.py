@@ -89,5 +89,10 @@ def test_a_tunable_cannot_have_the_name_of_a_key(tmp_path):
         by_name(str(tmp_path / "s.toml"), None, {})
 
 
+def test_a_tunable_may_resemble_a_key(tmp_path):
+    (tmp_path / "s.toml").write_text(f"{SYSTEM}tunables.startup_timeout = [1, 2]")
+    assert by_name(str(tmp_path / "s.toml"), None, {"startup_timeout": "2"}).options == {"startup_timeout": "2"}
+
+
 def test_each_key_is_one_of_a_file_and_of_a_driver():
     assert set(KEYS) <= set(SystemFile.__struct_fields__) & set(vars(Driver))

@@ -44,7 +44,7 @@ from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.fatal_errors import fatal_error_in
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers.notices import file_warnings_of
-from seatrial.harness.drivers.registry import is_named
+from seatrial.harness.drivers.registry import has_file, is_named
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.diagnosis import (
@@ -142,8 +142,7 @@ class Report:
         key = line.partition("=")[0]
         if line not in self.settings:
             self.settings = [*(other for other in self.settings if other.partition("=")[0] != key), line]
-            if self.is_editable:
-                self.announce("add", line)
+            self.announce("add", line)
 
     def wait_for(self, what: str) -> None:
         self.announce("waiting", f"for {what}")
@@ -263,11 +262,11 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
 
 
 def _report_settings(prepared: Prepared, report: Report) -> None:
-    if not (report.settings and report.is_editable):
+    if not report.settings:
         return
     if isinstance(prepared.driver, TomlDriver):
         lines = ["# above the first table of the file", *report.settings]
-    elif plugins.is_reference(prepared.trial.system):
+    elif has_file(prepared.trial.system):
         lines = ["# in the driver", *report.settings]
     else:
         options = (shlex.join(["--option", line.replace(" = ", "=", 1)]) for line in report.settings)

@@ -125,6 +125,11 @@ def is_named(system: str) -> bool:
     return system in (*DRIVERS, *BUILT_IN)
 
 
+def has_file(system: str) -> bool:
+    """Return whether the user describes the system in a system file or a driver."""
+    return plugins.is_reference(system) or plugins.suffix_of(system) == ".toml"
+
+
 def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Driver:
     """Return the driver for `system`, which is a built-in system's name, a TOML file or `file.py:Name`.
 
@@ -132,7 +137,7 @@ def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Dri
     """
     of_harness = older_build.OPTION, older_build.PROGRAM_OPTION
     of_driver = {name: value for name, value in options.items() if not (name in of_harness or key_options.is_key(name))}
-    if not plugins.is_reference(str(system)):  # A user's driver may have options with any names.
+    if isinstance(system, str) and not has_file(system):  # A user's own options and tunables may have any names.
         key_options.reject_misspelled_keys(of_driver)
     driver = _create(system, version, of_driver)
     key_options.set_keys(driver, options)
