@@ -71,8 +71,8 @@ class Kafka(Driver):
         super().__init__(version, options)
         if (version or "").startswith("3."):  # The consumer protocol is available from 4.0.
             self.search_workloads = [name for name in self.search_workloads if name != "consumers"]
-        # The internal topics have three replicas, so a higher minimum requires all of them.
-        self.majority_serves = str(self.options.get("min.insync.replicas", 1)) in ("1", "2")
+        if str(self.options.get("min.insync.replicas", 1)) not in ("1", "2"):  # The internal topics have 3 replicas.
+            self.majority_serves = False
         self.is_before_3_9 = bool(re.match(r"3\.[0-8]\.", version or ""))
         self.is_dynamic = str(self.options.get(KRAFT_VERSION)) == "1" and not self.is_before_3_9
         self.removed: set[int] = set()  # These nodes are no longer formatted as initial voters.

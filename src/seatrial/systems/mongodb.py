@@ -186,7 +186,8 @@ class MongoDb(Driver):
         w = str(self.options.pop("w", "majority"))
         if w != "majority" and not (w.isdecimal() and int(w) > 0):
             raise ValueError(f"w={w} is not valid; use majority or a number of nodes")
-        self.majority_serves = w == "majority" or int(w) <= 2  # Two is the majority of the smallest replica set.
+        if w != "majority" and int(w) > 2:  # Two is the majority of the smallest replica set.
+            self.majority_serves = False
         journal = self.take_option("journal", ("true", "false")) == "true"
         write = {"w": int(w) if w.isdecimal() else w, "journal": journal}
         self.w, self.read_concern = w, self.take_option("read_concern", READ_CONCERNS)

@@ -155,7 +155,8 @@ class RabbitMq(Driver):
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
         self.maintenance = () if self.is_classic() else ("reclaim-memory",)
-        self.majority_serves = not self.is_classic()
+        if self.is_classic():
+            self.majority_serves = False
 
     def implements(self, method: str) -> bool:
         if method in ("remove_member", "add_member"):

@@ -72,7 +72,9 @@ def test_a_loss_does_not_excuse_a_read_that_a_former_leader_can_explain(system, 
 )
 def test_a_majority_must_serve_unless_a_setting_makes_writes_need_more(system, library, options, majority_serves):
     pytest.importorskip(library)
-    assert by_name(system, None, options).majority_serves == majority_serves
+    driver = by_name(system, None, options)
+    assert driver.majority_serves == majority_serves
+    assert not type("Mine", (type(driver),), {"majority_serves": False})(None, options).majority_serves
 
 
 OWN_OPERATIONS = """
