@@ -172,7 +172,7 @@ def _stress(
 
 def require_engine() -> None:
     """Compile the engine if necessary, which is not part of any time limit. Raises CannotRunHere."""
-    tables = table_directory()
+    tables = table_directory(of_command=True)
     try:
         tables.mkdir(parents=True, exist_ok=True)
         tempfile.TemporaryFile(dir=tables).close()
