@@ -48,3 +48,12 @@ def test_a_race_of_order_loses_its_delay_even_if_that_needs_another_seed():
         return schedule if has_hold and (schedule.delay_ns or schedule.seed == 4) else None
 
     assert not shrink(Schedule(seed=1, holds=holds(5, is_slow=True)), attempt).delay_ns
+
+
+@pytest.mark.parametrize(("starts_ns", "needs_delay"), [((0, 1), False), ((1, 0), True)])
+def test_holds_without_their_delays_end_in_the_same_order(starts_ns, needs_delay):
+    def first_ends_first(by_visit):
+        return len(by_visit) == 2 and (by_visit[0].is_slow or by_visit[0].rank > by_visit[1].rank)
+
+    shrunk = shrink(Schedule(seed=1, holds=holds(2, is_slow=True)), failing_if(first_ends_first), lambda: starts_ns)
+    assert bool(shrunk.delay_ns) is needs_delay

@@ -32,7 +32,11 @@ def follow_up(inquiry: Inquiry, may_shrink: Callable[[], bool]) -> None:
     has_finished = False
     with suppress(_TooLate):
         if suspect.simplest.run.schedule.holds:
-            shrink(suspect.simplest.run.schedule, lambda schedule: _attempt(inquiry, schedule, may_shrink))
+            shrink(
+                suspect.simplest.run.schedule,
+                lambda schedule: _attempt(inquiry, schedule, may_shrink),
+                lambda: [held.time_ns for held in suspect.simplest.run.outcome.execution.held],
+            )
         has_finished = True
         suspect.is_shrunk = not _may_be_merely_slow(inquiry)
         run_controls(inquiry, Moment.AFTER_SHRINKING)

@@ -18,8 +18,11 @@ DELAY_NS_MIN: Final = 100_000
 Attempt = Callable[[Schedule], Schedule | None]
 
 
-def shrink(schedule: Schedule, attempt: Attempt) -> Schedule:
-    """Return the simplest schedule that was found to fail. It is the last one that `attempt` has returned, if any."""
+def shrink(schedule: Schedule, attempt: Attempt, starts_ns: Callable[[], Sequence[int]] = tuple) -> Schedule:
+    """Return the simplest schedule that was found to fail. It is the last one that `attempt` has returned, if any.
+
+    `starts_ns` returns the time at which each hold of the latest failing schedule has begun.
+    """
     schedule = attempt(Schedule(seed=schedule.seed)) or schedule
     size = len(schedule.holds)
     while len(schedule.holds) > 1:
@@ -28,7 +31,7 @@ def shrink(schedule: Schedule, attempt: Attempt) -> Schedule:
         schedule = _without_stretches(schedule, size, attempt)
         if size == 1 and len(schedule.holds) == count:
             break
-    schedule = _with_order_only(schedule, attempt)
+    schedule = _with_order_only(schedule, starts_ns(), attempt)
     for place in range(len(schedule.holds)):
         schedule = _with_shorter_delay(schedule, place, attempt)
     return schedule
@@ -38,11 +41,15 @@ def _with(schedule: Schedule, holds: Sequence[Hold], step: int = 0) -> Schedule:
     return Schedule(seed=schedule.seed + step, holds=tuple(holds))
 
 
-def _with_order_only(schedule: Schedule, attempt: Attempt) -> Schedule:
+def _with_order_only(schedule: Schedule, starts_ns: Sequence[int], attempt: Attempt) -> Schedule:
     """Try the same holds without their delays. That changes the later random choices, so it gets several seeds."""
     if not schedule.delay_ns or any(hold.place == LOOPBACK for hold in schedule.holds):
         return schedule
     holds = [_without_delay(hold) for hold in schedule.holds]
+    if len(starts_ns) > 1:  # Ranks make the holds end in the same order as the delays did.
+        ends_ns = [start_ns + hold.duration_ns for start_ns, hold in zip(starts_ns, schedule.holds, strict=True)]
+        ranks = [sum(other_ns >= end_ns for other_ns in ends_ns) for end_ns in ends_ns]
+        holds = [structs.replace(hold, rank=rank) for hold, rank in zip(holds, ranks, strict=True)]
     for step in range(SEEDS_WITHOUT_DELAY):
         if failing := attempt(_with(schedule, holds, step)):
             return failing

@@ -34,7 +34,7 @@ from seatrial.stress.failures import as_failure_of
 from seatrial.stress.go_output import GO_MAIN, started_tests
 from seatrial.stress.judging import Standing
 from seatrial.stress.reading import plain, qualified, read
-from seatrial.stress.result import FORMAT, Finding, Place, ShownHold, StressResult, StuckThreads
+from seatrial.stress.result import FORMAT, Finding, Phase, Place, ShownHold, StressResult, StuckThreads
 from seatrial.stress.runs import Reader, Rules
 from seatrial.stress.sources import source_at
 from seatrial.stress.suites.discovery import command_in
@@ -52,6 +52,7 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         arguments: The user's command, with a leading `env NAME=VALUE`.
+        slow: Whether the failure was found in a schedule with delays, even if it needs none.
         case: The name of the case, which differs from the test's if several tests ran together.
         subtest: The subtest to which the case was narrowed, if any.
         tests: The number of tests that the case has run, as its output counts them.
@@ -130,6 +131,7 @@ class Store:
         usual = track.passing.reading if track.passing else track.first  # A failure may keep later tests from running.
         return structs.replace(
             self._recipe,
+            slow=suspect.phase is Phase.DELAYS,
             rules=track.runner.rules,
             case=case.name,
             is_one_test=case.is_one_test,

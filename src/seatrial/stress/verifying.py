@@ -66,7 +66,7 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
         failures: The failures of today's build, including those of other tests that ran together with this one.
         measured: The failures of the stored program in new schedules. It has none if the stored counts were used.
         sufficient_budget_s: An estimate of the time that an answer needs, or 0 if time was not lacking.
-        max_delay_ms: The longest delay that was tried, or 0 if the failure has needed none.
+        max_delay_ms: The longest delay that was tried, or 0 if the failure was found without one.
     """
 
     title: str
@@ -168,7 +168,7 @@ class Verifier:
     ) -> None:
         self._failure = failure
         self._command = command
-        is_slow = failure.finding.needs is Need.DELAY
+        is_slow = failure.recipe.slow or failure.finding.needs is Need.DELAY
         max_delay_ns = max(failure.recipe.max_delay_ns, total_delay_ns(failure.schedule())) if is_slow else 0
         self._settings = replace(
             settings, slow=is_slow, max_delay_ns=max_delay_ns, fails_fast=True, keeps_coverage=False
