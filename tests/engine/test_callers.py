@@ -6,6 +6,7 @@ import subprocess
 import pytest
 from tests.engine.short_races import command_of
 
+from seatrial.engine.blocks.functions import Program
 from seatrial.engine.command import run
 from seatrial.engine.explanation import Explanation
 from seatrial.engine.schedules import Hold, Place, Schedule, Where
@@ -55,3 +56,20 @@ def test_the_callers_in_a_stripped_go_test_are_those_that_its_runtime_names(engi
     subprocess.run(["go", "test", "-c", "-ldflags=-s -w", "-o", "tests"], cwd=tmp_path, check=True)
     lines, outcome = held_lines(command_of(tmp_path / "tests", "-test.run=It"))
     assert lines == list(map(int, outcome.stdout.split()[:4])) == [4, 5, 6, 8]
+    content = (tmp_path / "tests").read_bytes()
+    assert inlining_calls_in(with_further_module_fields(content)) == inlining_calls_in(content) != set()
+
+
+def with_further_module_fields(content):
+    """Move `gofunc` by three words, as Go 1.27 has done. An older Go than 1.26 lacks this section."""
+    module = Program(content).elf.section(".go.module")
+    if module is None:
+        return content
+    at = module.offset + 37 * 8
+    return content[:at] + bytes(24) + content[at : at + 96] + content[at + 120 :]
+
+
+def inlining_calls_in(content):
+    go = Program(content).go
+    test = next(function for function in go.functions if function.name == "one.TestIt")
+    return {call for address in range(test.start, test.end) for call in go.inlining_calls(test, address)}

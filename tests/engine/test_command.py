@@ -222,3 +222,13 @@ def test_a_program_is_hashed_once_until_it_changes(engine, tmp_path):
     program.write_bytes(program.read_bytes()[:-1] + b"x")
     os.utime(program, ns=(before.st_atime_ns, before.st_mtime_ns))
     assert run_once()[0] != first
+
+
+@pytest.mark.parametrize(("megabytes", "is_kept"), [(1, True), (20, False)])
+def test_the_sandbox_keeps_only_a_short_output_in_memory(engine, tmp_path, megabytes, is_kept):
+    script = (
+        f"echo start; dd if=/dev/zero bs=1M count={megabytes} status=none; head -c 5 /seatrial/output | grep -q start"
+    )
+    outcome = run(Command.here(["sh", "-c", script], directory=str(tmp_path)), Schedule(1))
+    assert outcome.output.startswith(b"start\n")
+    assert outcome.status == (0 if is_kept else 1)

@@ -18,6 +18,10 @@ from seatrial.engine.build import short_digest
 from seatrial.engine.cache_lock import making
 from seatrial.text.preparations import preparations
 
+ANALYSIS_MODULES: Final = (
+    *("elf", "golang", "functions", "decoding", "x86_64", "arm64", "tables"),
+    *("project", "line_table", "sources"),  # These decide the own code of a command.
+)
 PACKET_BYTES: Final = 4096
 KEPT_S: Final = 14 * 24 * 3600
 
@@ -29,7 +33,7 @@ def table_directory(*, of_command: bool = False) -> Path:
 
 @cache
 def _analysis_version() -> str:
-    sources = sorted(Path(__file__).parent.glob("*.py"))
+    sources = [Path(__file__).with_name(f"{name}.py") for name in ANALYSIS_MODULES]
     return short_digest(b"".join(source.read_bytes() for source in sources))
 
 
