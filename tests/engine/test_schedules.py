@@ -54,7 +54,9 @@ def test_a_thread_is_held_before_and_after_a_call(races):
 
 def test_a_rebuilt_program_is_held_near_the_line_of_an_earlier_hold(races, tmp_path):
     _, outcome = first_failure(command_of(races, "gap"))
-    held = next(held for held in Explanation(outcome).holds if held.frame and held.frame.function == "add")
+    held = next(
+        held for held in Explanation(outcome).holds if held.frame and held.frame.line == str(line_of("the gap"))
+    )
     for flags, is_buggy in ((["-fstack-protector-all"], True), (["-DFIXED"], False)):
         command, planner = command_of(build(tmp_path, *flags), "gap"), Planner(2)
         planner.learn(run(command, planner.next()))

@@ -9,7 +9,7 @@ from tests.engine.short_races import first_failure, has_failed, schedules
 from seatrial.engine.blocks.sources import Sources
 from seatrial.engine.command import Command, Ending, run
 from seatrial.engine.explanation import Explanation
-from seatrial.engine.schedules import LOOPBACK, Hold, Place, Planner, Schedule, Survey, Where
+from seatrial.engine.schedules import LOOPBACK, Hold, Place, Planner, Ranking, Schedule, Survey, Where
 from seatrial.engine.stored import Stored
 
 pytestmark = pytest.mark.full
@@ -64,6 +64,17 @@ def test_a_hold_that_makes_a_thread_poll_is_released_and_is_not_drawn_again(case
     planner.learn(outcome)
     drawn = {hold.place for _ in range(200) for hold in planner.next().holds}
     assert drawn and holds[0].place not in drawn
+
+
+def test_a_ranked_hold_that_makes_a_thread_poll_ends_the_ranking(case):
+    command, planner = case("long_rounds", "sound"), Planner(1)
+    outcomes = (run(command, Schedule(1, ranking=Ranking(seed, period=1))) for seed in range(50))
+    outcome = next(outcome for outcome in outcomes if outcome.released)
+    assert outcome.status == 0 and outcome.holds
+    assert outcome.digest == run(command, Schedule(1, outcome.holds)).digest
+    planner.next()
+    planner.learn(outcome)
+    assert not any(planner.next().is_ranked for _ in range(12))
 
 
 def test_polling_that_continues_without_the_hold_ends_the_run(case):
