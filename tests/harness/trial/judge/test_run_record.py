@@ -11,7 +11,7 @@ from seatrial.checkers.stops import Stop, StopKind, unspecified
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.conditions import Claims
-from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord
+from seatrial.harness.trial.judge.run_record import FORMAT, EnvironmentRecord, Observations, RunRecord
 from seatrial.history import MalformedRecord
 
 STALE = StaleRead(key="a", written=2, writer=1, read=None, reader=3)
@@ -73,6 +73,13 @@ def test_an_undeclared_majority_is_assumed_only_if_the_stored_verdict_assumed_it
     run.observations.write_text('{"format": 1, "claims": {"majority": {"limit_s": 30, "declared": null}}}')
     run.verdict.write_text(json.dumps({key: [{"signature": {"anomaly": "majority-stalls"}, "message": ""}]}))
     assert Observations.load(run).claims.majority.declared is declared
+
+
+def test_a_later_format_is_rejected(tmp_path):
+    run = RunDirectory(tmp_path)
+    Observations(format=FORMAT + 1).store(run)
+    with pytest.raises(MalformedRecord, match="upgrade Seatrial"):
+        Observations.load(run)
 
 
 def test_a_run_that_was_cut_short_has_no_observations(tmp_path):

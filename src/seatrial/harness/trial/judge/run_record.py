@@ -136,7 +136,9 @@ class Observations:
 
 def _upgraded(stored: dict[str, Any], run: RunDirectory) -> dict[str, Any]:
     """Convert the observations of releases up to 0.10 to today's fields. Unknown keys, like `edition`, are ignored."""
-    if stored.setdefault("format", 1) != 1:
+    if stored.setdefault("format", 1) > FORMAT:
+        raise ValueError(f"its format {stored['format']} is that of a later release; upgrade Seatrial")
+    if stored["format"] == FORMAT:
         return stored
     # Releases before 0.7 stored only the texts of the stops.
     stored["stops"] = stored.get("stops") or unspecified(stored.pop("unfinished", ()))
