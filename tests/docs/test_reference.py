@@ -520,7 +520,7 @@ def case_files() -> Iterator[str]:
         "Omitted settings have the defaults shown here."
     )
     sections = {"Top level": case.Case, "`[network]`": case.Network, "`[disk]`": case.Disk, "`[raft]`": case.Raft}
-    for title, struct in (sections | {"`[load]`": case.Load, "`[[faults]]`": case.Fault}).items():
+    for title, struct in (sections | {"`[load]`": case.Load, "`[[faults]]`": case.FaultSpec}).items():
         yield f"## {title}"
         yield markdown(inspect.getdoc(struct) or "")
         yield fields_block(struct)

@@ -52,9 +52,6 @@ class FaultSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         msgspec.structs.force_setattr(self, "kind", case_file_name(self.kind))
 
 
-Fault = FaultSpec  # its name in older releases
-
-
 class Network(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """The baseline behaviour of every link, in the absence of faults.
 
