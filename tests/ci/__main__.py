@@ -52,7 +52,7 @@ def new_settings(options: argparse.Namespace) -> Settings:
         is_release=options.release,
         checkout_hash=files_hash,
         last_failures=LAST_RUN.failures(),
-        changed_tests=sorted(set(filter(None, map(changes.tests_of, changed)))),
+        changed_tests=sorted(set(map(changes.tests_of, changed))),
         unchanged_runs=[],
     )
     if not settings.has_budget:
@@ -167,7 +167,7 @@ def main() -> int:
         os.environ["NEW_USER_CACHE"] = empty_cache  # `make demo` and `make test` share it.
         planned = execute(settings, clock)
     has_passed = report(planned, settings, clock)
-    if has_passed and settings.is_whole:
+    if has_passed and settings.is_whole and checkout_hash() == settings.checkout_hash:
         changes.record_pass()
     return 0 if has_passed else 1
 

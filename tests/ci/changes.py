@@ -35,7 +35,7 @@ def changed_files() -> list[str]:
     return sorted(set((tracked + new).split("\0")) - {""})
 
 
-def tests_of(file: str) -> str | None:
+def tests_of(file: str) -> str:
     """Return the test file or the directory that tests a file. `tests` mirrors the tree of the source."""
     path = PurePosixPath(file)
     if path.is_relative_to(SOURCE):
@@ -43,7 +43,7 @@ def tests_of(file: str) -> str | None:
     elif path.is_relative_to("tests"):
         mirrored = path
     else:
-        return TESTS_OF_OTHERS.get(path.parts[0])
+        return TESTS_OF_OTHERS.get(path.parts[0], "tests/tidy")
     if path.match("test_*.py"):
         return file
     with_tests = (place for place in mirrored.parents[:-2] if any((ROOT / place).rglob("test_*.py")))

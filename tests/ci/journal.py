@@ -34,7 +34,7 @@ class Queue:
 
     tests: list[str]
     costly_tests: list[str]  # those of them that `make test` omits
-    left_out: int  # the costly tests that were not drawn
+    left_out: int  # the costly tests that were not drawn, or belong to a long run
     skipped_files: dict[str, str]  # the reason for each file that was skipped as a whole
 
 
@@ -74,9 +74,12 @@ class Journal:
         return results
 
     def failures(self) -> list[str]:
-        """Return the commands and tests that have failed, if there was a run."""
-        results = self.results() if self._results.exists() else {}
-        return [name for name, result in results.items() if result.outcome == Outcome.FAILED]
+        """Return the commands and tests that failed when they last ran, in this run or in one before it."""
+        if not self._settings.exists():
+            return []
+        earlier = dict.fromkeys(json.loads(self._settings.read_text()).get("last_failures", []), Outcome.FAILED)
+        outcomes = earlier | {name: result.outcome for name, result in self.results().items()}
+        return [name for name, outcome in outcomes.items() if outcome == Outcome.FAILED]
 
     def store_queue(self, name: str, queue: Queue) -> None:
         (self.directory / f"{name}.queue.json").write_text(json.dumps(dataclasses.asdict(queue)))

@@ -126,7 +126,7 @@ class _Recorder:
             queue = Queue(
                 tests=[item.nodeid for item in selected],
                 costly_tests=[item.nodeid for item in selected if is_costly(item)],
-                left_out=len(members) - len(selected),
+                left_out=len(items) - len(selected) if name == MAIN_QUEUE else 0,
                 skipped_files=self._skipped_files,
             )
             self._journal.store_queue(name, queue)

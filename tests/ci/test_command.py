@@ -148,7 +148,7 @@ def test_a_variable_that_weakens_the_tests_does_not_reach_them(name, monkeypatch
         ("tests/engine/programs/waiters.c", "tests/engine"),
         ("tests/engine/test_build.py", "tests/engine/test_build.py"),
         ("docs/index.md", "tests/docs"),
-        ("LICENSE", None),
+        ("Makefile", "tests/tidy"),
     ],
 )
 def test_a_file_is_tested_by_the_nearest_directory_that_mirrors_it(file, tests):
@@ -184,7 +184,7 @@ def test_nested(request):
         others = [name.removeprefix("test_") for name in project.tests_that_ran() if name not in costly]
         assert others == ["cheap[0]", "cheap[1]", "known", "nested", "optional", "optional", "quick", "rare_quick"]
         assert len(costly) == 2
-        assert "left out 18 costly tests" in output
+        assert "left out 19 costly tests" in output
         assert output.endswith("PASSED: 9 passed, 0 failed, 0 skipped\n")
 
         project.run("--seed", "2", "tests/test_a.py::test_costly", status=0)
@@ -214,6 +214,7 @@ def test_nested(request):
         project.write(".ci/last-pass", subprocess.getoutput(f"git -C {project.root} rev-parse HEAD"))
         monkeypatch.setenv("FAILS", "other7")
         project.run("tests/other", status=1)
+        project.run("tests/test_rare.py", status=0)
         assert "== Failed\ntests/other/test_other.py::test_other[7]\n" in project.run(status=1)
         assert project.functions_that_ran() == {"other": 1, "released": 5, "rare_quick": 1}
 

@@ -1,6 +1,7 @@
 """The progress of a command on a terminal and in a log."""
 
 import io
+import sys
 
 from tests.text.screens import terminal
 
@@ -17,6 +18,17 @@ def test_a_terminal_keeps_the_notes_above_one_area_which_is_erased_at_the_end(mo
         display.close()
         print("the summary", file=stream)
         assert screen() == ["found a stale read", "  with --seed 1", "the summary"]
+
+
+def test_a_long_path_stays_whole_on_a_terminal(monkeypatch):
+    path = "/runs/" + "long-name/" * 4
+    with terminal(monkeypatch, columns=20) as (stream, _):
+        display = Display(stream)
+        display.show("running")
+        display.note(f"see {path}")
+        print(f"or {path}", file=sys.stderr)
+        display.close()
+        assert stream.getvalue().count(path) == 2
 
 
 def test_a_log_gets_whole_lines_without_escape_sequences(monkeypatch):

@@ -5,6 +5,7 @@ Invariant: control characters are escaped, and a closed display leaves only its 
 
 from __future__ import annotations
 
+import textwrap
 import time
 from collections.abc import Callable
 from typing import Final, TextIO
@@ -13,7 +14,6 @@ from rich.console import Console, Group, RenderableType
 from rich.live import Live
 from rich.text import Text
 
-from seatrial.text.screen import wrapped
 from seatrial.text.terminal import printable_line
 
 REDRAW_EVERY_S: Final = 0.2
@@ -24,19 +24,22 @@ class Display:
     """Writes to a stream, or nowhere if that is None."""
 
     def __init__(self, stream: TextIO | None, clock_s: Callable[[], float] = time.monotonic) -> None:
-        self._console = Console(file=stream, quiet=stream is None, force_terminal=bool(stream and stream.isatty()))
+        is_terminal = stream is not None and stream.isatty()
+        self._console = Console(file=stream, quiet=stream is None, force_terminal=is_terminal, soft_wrap=True)
         self.is_live = self._console.is_terminal and not self._console.is_dumb_terminal
-        # Without a thread of its own, it is safe beside a fork.
+        # Without a thread of its own, it is safe beside a fork. What others print on stderr appears above it.
         self._area = Live(console=self._console, auto_refresh=False, transient=True, redirect_stdout=False)
         self._clock_s = clock_s
         self._shown_s = clock_s()
         self._has_prepared = False
 
     def note(self, text: str) -> None:
-        """Print a line that stays. A terminal would break it inside a word."""
+        """Print a line that stays. It is broken only between words, so that a path can be copied."""
         self._shown_s = self._clock_s()
-        lines = wrapped(text, self._console.width) if self.is_live else [printable_line(text)]
-        self._console.out(*lines, sep="\n", highlight=False)
+        line, columns = printable_line(text), self._console.width
+        if self.is_live:
+            line = textwrap.fill(line, columns, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)
+        self._console.out(line, highlight=False)
 
     def prepare(self, text: str) -> None:
         """Announce a preparation. A program may have many libraries, so only the first gets a line that stays."""

@@ -170,11 +170,11 @@ def _lines(paragraph: Paragraph, columns: int, *, shorten: bool) -> list[tuple[s
     text = paragraph.text[:CHARACTERS_MAX] if shorten and paragraph.keep is not None else paragraph.text
     # The text may come from a node or a user, so only its first line may start in the first column.
     parts = text.split("\n") if label else printable_block(text).split("\n")
-    lines = [line for part in parts for line in wrapped(part, columns - len(label), has_label=bool(label))]
+    lines = [line for part in parts for line in _wrap(part, columns - len(label), has_label=bool(label))]
     return [(" " * len(label) if number else label, line) for number, line in enumerate(lines)]
 
 
-def wrapped(text: str, columns: int, *, has_label: bool = False) -> list[str]:
+def _wrap(text: str, columns: int, *, has_label: bool) -> list[str]:
     """Break one line of text at spaces. Further lines are indented, unless a label already sets them off."""
     text = _clean(text).rstrip()
     words = text.lstrip(" ")
