@@ -11,6 +11,7 @@ import pytest
 
 from seatrial.api import Address, Node, Request, Rng
 from seatrial.harness.drivers.registry import by_name
+from seatrial.harness.operations.declaration import operations_of
 from seatrial.harness.operations.operations_workload import OperationsWorkload
 from seatrial.history import OpType
 
@@ -101,4 +102,6 @@ def test_a_change_that_a_replica_of_redis_lacks_has_an_unknown_outcome(redis_nod
 def test_a_users_build_gets_the_operations_of_the_named_system(system, library):
     pytest.importorskip(library, exc_type=ImportError)
     usual, own = (by_name(system, None, options) for options in ({}, {"binary": "/build/server"}))
-    assert own.is_user_build and own.clients["operations"] is usual.clients["operations"]
+    assert own.is_user_build
+    declared = [[one.declaration for one in operations_of(driver.clients["operations"])] for driver in (own, usual)]
+    assert declared[0] == declared[1] != []

@@ -17,6 +17,7 @@ from seatrial.harness.cluster.driver_settings import check_settings
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import companions, key_options, older_build, programs
 from seatrial.harness.drivers.compose.driver import ComposeDriver
+from seatrial.harness.drivers.described_commands import add_described_commands
 from seatrial.harness.drivers.etcd import EtcdDriver
 from seatrial.harness.drivers.maelstrom.driver import MaelstromDriver
 from seatrial.harness.drivers.own_server import OwnDriver
@@ -140,6 +141,8 @@ def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Dri
     if isinstance(system, str) and not has_file(system):  # A user's own options and tunables may have any names.
         key_options.reject_misspelled_keys(of_driver)
     driver = _create(system, version, of_driver)
+    if older_build.OPTION not in options:
+        add_described_commands(driver)
     key_options.set_keys(driver, options)
     if older_build.PROGRAM_OPTION in options:
         older_build.substitute_program(driver, Path(options[older_build.PROGRAM_OPTION]))
@@ -203,16 +206,12 @@ def _create(system: object, version: str | None, options: Mapping[str, Any], *, 
 
 
 def _check_declarations(driver: Driver) -> None:
+    if isinstance(driver.tunables, Mapping):  # Any other type is reported next.
+        _check_tunables(driver.tunables)
     check_settings(driver)
     if driver.failpoints and driver.failpoints.port not in ("", *driver.ports):
         raise ValueError(f"failpoints: {unknown_name_message('port', driver.failpoints.port, driver.ports)}")
     _check_message_format(driver)
-    for name, values in driver.tunables.items():
-        if key_options.is_key(name):
-            raise ValueError(f"the tunable {name} has the name of a key of Seatrial; rename it")
-        is_list = isinstance(values, list | tuple)
-        if not (is_list and values and all(isinstance(one, str | int | float | None) for one in values)):
-            raise ValueError(f"the tunable {name} must be a list of numbers or strings, not {values!r}")
     for event, pattern in driver.log_events.items():
         if event not in LOG_EVENTS:
             raise ValueError(unknown_name_message("log event", event, LOG_EVENTS))
@@ -222,6 +221,15 @@ def _check_declarations(driver: Driver) -> None:
             raise ValueError(
                 f"the pattern of the log event {event} is not a valid regular expression ({error})"
             ) from error
+
+
+def _check_tunables(tunables: Mapping[str, object]) -> None:
+    for name, values in tunables.items():
+        if key_options.is_key(name):
+            raise ValueError(f"the tunable {name} has the name of a key of Seatrial; rename it")
+        choices = values if isinstance(values, list | tuple) else ()
+        if not (choices and all(isinstance(one, str | int | float | None) for one in choices)):
+            raise ValueError(f"the tunable {name} must be a list of numbers or strings, not {values!r}")
 
 
 def _check_message_format(driver: Driver) -> None:

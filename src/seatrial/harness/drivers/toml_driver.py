@@ -66,8 +66,6 @@ class TomlDriver(Driver):
         self._words = Placeholders(self._here, options, self._system.peers, lists, per_link=per_link)
         self._replaced: set[Path] = set()  # the directories of the nodes that were added to a running cluster
         status = self._system.status or StatusQuery()
-        self.status_has_term = bool(status.term)
-        self.status_has_log = bool(status.term and status.commit_index)
         self.status_has_position = bool(status.last_applied)
         self.status_has_digest = bool(self._system.status and self._system.status.digest)
         self.message_format = self._read_message_format(problems)
