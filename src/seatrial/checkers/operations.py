@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Final
 
-from seatrial.assumptions import Assumption, Check, given_by
+from seatrial.assumptions import Assumption, Check, given_by, how_to_set
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.answers import account
 from seatrial.checkers.answers.anomalies import anomalies_of
@@ -99,6 +99,7 @@ class OperationsRecord:
 def _upgraded(record: OperationsRecord) -> tuple[RunSettings, list[Entry]]:
     """Return the settings and the log of a record from any release, in today's form.
 
+    The record is a format of its own, which both a run's observations and its file of answers hold.
     The policies `learned`, `named` and `declared` compared less, and release 0.7 stored none. Such a run did not repeat
     its readings or make twins for every difference that counts today, so the judge must not take those for harmless.
     """
@@ -140,7 +141,7 @@ class Operations:
             otherwise="allows_slow_operations is set",
             declared=not self.record.allows_slow_operations,
         )
-        return replace(ENDING, assumes=assumption, switch="set allows_slow_operations = true")
+        return replace(ENDING, assumes=assumption, switch=how_to_set("allows_slow_operations", "true"))
 
     def survival(self, evidence: Evidence) -> Check:
         loses_unsynced_data = any(event.has(Trait.LOSES_UNSYNCED_DATA) for event in evidence.faults)

@@ -257,6 +257,7 @@ def test_only_virtual_time_or_a_declaration_tells_a_hang_from_a_slow_request(sec
     store.has_engine, store.driver.allows_slow_operations = has_engine, is_allowed
     verdict, omissions, _ = store.after(lambda store: vars(store).update(purge_s=seconds))
     assert (names_in(verdict), bool(omissions)) == (["request-hangs"] * hangs, is_allowed)
+    assert all("--option allows_slow_operations=true" in one.message for one in verdict.anomalies)
 
 
 @pytest.mark.parametrize("is_locked", [True, False])
