@@ -14,6 +14,7 @@ from seatrial.checkers.answers.log import (
     Reading,
     Repetition,
     Reply,
+    Role,
     Survey,
     Surveyed,
     SurveyKind,
@@ -34,12 +35,16 @@ OLD, NEW = {"size": 1}, {"size": 2}
 REFUSED, DISCONNECTED = Failure.REFUSED, Failure.DISCONNECTED
 KILL = FaultEvent(time_ns=50, type="inject", id=0, fault="kill", description="")
 BROKEN = object()  # an error that no standby gives, such as the status 500
-LEADER, FOLLOWER = object(), object()  # a refusal in this role, if only the leader must serve
+LEADER, FOLLOWER, EITHER = (
+    Role.LEADER,
+    Role.FOLLOWER,
+    Role.UNKNOWN,
+)  # a refusal in this role, if only the leader must serve
 
 
 def reply(node, value):
-    if value in (LEADER, FOLLOWER):
-        return Reply((node,), failure=REFUSED, error="no", must_serve=value is LEADER)
+    if isinstance(value, Role):
+        return Reply((node,), failure=REFUSED, error="no", role=value)
     if value is BROKEN:
         return Reply((node,), failure=REFUSED, error="HTTP 500", is_broken=True)
     return Reply((node,), failure=value, error="no") if isinstance(value, Failure) else Reply((node,), value)
@@ -232,7 +237,7 @@ def test_the_failure_of_one_node_does_not_name_a_standby_beside_it():
         (survey(LEADER, OLD), ["unreadable-object"]),
         (survey(LEADER, OLD, unused=(LEADER, None)), ["unreplicated-change"]),
         (confirmed(LEADER, FOLLOWER), ["unreadable-object"]),
-        (confirmed(FOLLOWER, FOLLOWER), ["unreadable-object"]),
+        (confirmed(EITHER, EITHER), ["unreadable-object"]),
     ],
     ids=["a follower", "the leader", "the leader for every key", "every node", "every node without a leader"],
 )
@@ -240,10 +245,27 @@ def test_if_only_the_leader_serves_only_a_follower_may_decline_a_read(log, anoma
     assert judged(log)[0] == anomalies
 
 
-@pytest.mark.parametrize(("error", "keys"), [(REFUSED, ["serves"]), (BROKEN, ["refused"]), (LEADER, [])])
+@pytest.mark.parametrize(
+    ("log", "validity"),
+    [
+        (survey(OLD, EITHER), "UNKNOWN"),
+        ([Change("put", "n2"), *survey(OLD, EITHER)], "UNKNOWN"),
+        (survey(OLD, EITHER, unused=(None, EITHER)), "VALID"),
+        ([*survey(OLD, EITHER), *survey(OLD, FOLLOWER, at=200)], "VALID"),
+        ([*survey(OLD, EITHER), *survey(OLD, LEADER, at=200)], "INVALID"),
+    ],
+    ids=["an old object", "a changed object", "every key", "later a follower", "later the leader"],
+)
+def test_a_refusal_is_undecided_while_no_leader_is_known(log, validity):
+    verdict = checker_of(log).check(Evidence(history=History()))
+    assert verdict.validity.name == validity
+    assert ("set leader under [status]" in verdict.reason) == (validity == "UNKNOWN")
+
+
+@pytest.mark.parametrize(("error", "keys"), [(REFUSED, ["--option 'serves="]), (BROKEN, ["refused"]), (LEADER, [])])
 def test_a_refusal_by_one_node_names_the_key_that_describes_a_standby(error, keys):
     (message,) = messages_of(survey(OLD, error))
-    assert [key for key in ("serves", "refused") if key in message] == keys
+    assert [key for key in ("--option 'serves=", "refused") if key in message] == keys
 
 
 @pytest.mark.parametrize("policy", ["", "learned", "named", "declared"])

@@ -119,11 +119,12 @@ class BriefRows(Tables):
 
 
 class Removing(DeclaredStore):
-    """A read fails while its shelf is being removed. The damage is to fail since a restart instead."""
+    """Node 2 fails at a read while it removes the shelf. The damage is to fail since a restart instead."""
 
     def _answer(self, node, key, shelf):
         shelf["until"] = shelf["created_at"] + 7
-        if shelf["created_at"] < self._restarted_at if self.case.damage else now() > shelf["created_at"] + 1.2:
+        fails = shelf["created_at"] < self._restarted_at if self.case.damage else now() > shelf["created_at"] + 1.2
+        if fails and node == 2:
             raise Failed("unavailable")
         return super()._answer(node, key, shelf)
 
@@ -218,7 +219,7 @@ STORES = {  # with the damage
     "same-drift": (shelves(kind=with_field(sweep_of)), "resets-counter"),
     "expired": (shelves("declared-expiry", kind=BriefLeases, objects=7), "forgets"),
     "aged": (shelves(kind=BriefRows, objects=12), "garbles-rows"),
-    "fails-while-expiring": (shelves("optional-ttl", kind=Removing), "fails until it expires"),
+    "fails-while-expiring": (shelves("optional-ttl", kind=Removing, nodes=2), "fails until it expires"),
     "order-of-response": (journals(kind=Listing, sequences=AUDITS), "reuses-ids"),
     "varies-between-objects": (journals("random-ids"), "reuses-ids"),
     "skipped-ids": (journals(if_sound="skips-ids", sequences=SEQUENCES[:1]), "change-duplicates"),
@@ -265,6 +266,18 @@ def test_a_sound_store_needs_the_excuse(name, monkeypatch):
 def test_the_excuse_does_not_hide_damage(name):
     (validity, _), _ = outcome_of(*STORES[name])
     assert validity is (Validity.UNKNOWN if name == "fails-while-expiring" else Validity.INVALID)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("damage", ["", "the leader declines"])
+def test_no_node_counts_as_a_follower_if_the_system_reports_no_leader(damage):
+    class Unreported(Following):
+        async def leader(self):
+            return None
+
+    (validity, _), applied = outcome_of(shelves(kind=Unreported, nodes=2), damage)
+    assert validity is Validity.UNKNOWN
+    assert "follower" not in applied
 
 
 @pytest.mark.slow

@@ -76,7 +76,10 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
     elif comparison.survey.latest or comparison.decisions.suspects():  # A check that was cut short says so itself.
         return
     else:
-        yield from (_not_decided(one) for one in comparison.undecided() if one.signature.anomaly not in harmless)
+        serious = (
+            one for one in comparison.undecided() if one.depends_on_leader or one.signature.anomaly not in harmless
+        )
+        yield from map(_not_decided, serious)
     for signature, mismatch in comparison.ended_by_expiry.items():
         is_decided = signature in comparison.decisions.found or comparison.expiries.excuses_errors(mismatch)
         exempt = allowed if mismatch.errors else harmless
@@ -109,6 +112,11 @@ def _for_lack_of_evidence(comparison: Comparison, allowed: Collection[str]) -> I
 
 
 def _not_decided(mismatch: Mismatch) -> str:
+    if mismatch.depends_on_leader:
+        return (
+            f"not decided: {summary_of(mismatch)}, which only a follower may do, but the system reported no single "
+            "leader; if it has one, set leader under [status]"
+        )
     return f"not decided: {summary_of(mismatch)}, but the run could not confirm or refute that"
 
 

@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from seatrial.assumptions import how_to_set
 from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.fields import Answer, describe_differences
@@ -84,14 +85,14 @@ def _advice(mismatch: Mismatch, comparison: Comparison) -> str:
 def _advice_on_standby(mismatch: Mismatch) -> str:
     """Return the clause with the key that describes a standby, if a node refuses a read that another one answers."""
     refusals = [one for one in mismatch.errors.values() if one.failure is Failure.REFUSED]
-    if not (refusals and mismatch.replies.answers) or any(one.must_serve for one in refusals):
+    if not (refusals and mismatch.replies.answers) or any(one.role for one in refusals):
         return ""
     if any(one.is_broken for one in refusals):
         return (
             "; if a standby gives this error, match it with refused under [client], or let a Python client "
             'raise Failed("standby")'
         )
-    return '; if only the leader must answer, set serves = "leader"'
+    return "; if only the leader must answer, " + how_to_set("serves", '"leader"')
 
 
 def describe_habits(comparison: Comparison) -> Iterator[str]:

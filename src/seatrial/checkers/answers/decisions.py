@@ -3,7 +3,8 @@
 Take an answer that has changed across a kill. It may be damage, but the node may also be loading, or the field may
 follow a clock. So a mismatch is in one of three states:
 
-- *Unconfirmed:* it may be lag, and has not had its time. A later check confirms or refutes it.
+- *Unconfirmed:* it may be lag that has not had its time, or a follower's refusal while no leader is known. A later
+  check confirms or refutes it.
 - *Suspect:* time alone may have caused it. It needs a second reading, and twins that do not change in the same way.
 - *Found:* it counts.
 
@@ -43,7 +44,7 @@ class Decisions:
 
     Attributes:
         found: The findings by signature, at most one for each question.
-        unconfirmed: The mismatches that may be lag.
+        unconfirmed: The mismatches that a later check must decide.
         decided: The signatures for which further mismatches are not worth any time.
     """
 
@@ -107,7 +108,7 @@ class Decisions:
         for finding in candidates:
             mismatch, signature = finding.mismatch, finding.mismatch.signature
             unconfirmed.pop(signature, None)
-            if mismatch.may_be_lag and self.needs_time(survey, question, signature):
+            if mismatch.depends_on_leader or (mismatch.may_be_lag and self.needs_time(survey, question, signature)):
                 unconfirmed[signature] = mismatch
             elif signature in known:
                 suspects[signature] = _Suspect(known[signature].finding, is_repeated=True)

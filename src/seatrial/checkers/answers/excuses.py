@@ -33,6 +33,7 @@ from seatrial.checkers.answers.habits import (
     is_among,
 )
 from seatrial.checkers.answers.http_fields import ETAG, HTTP_STATUS, describe_same_content, header_at
+from seatrial.checkers.answers.log import Role
 from seatrial.checkers.answers.pairs import ChangedAnswer
 from seatrial.checkers.answers.recurrences import LaterDrift, RepeatedFault
 from seatrial.checkers.answers.rules import UNREADABLE
@@ -75,7 +76,7 @@ def _is_etag_of_another_node(header: Header) -> bool:
 
 def _serves_no_reads(error: ErrorOfNode) -> bool:
     """Excuse a follower that declines every read, and a node that is down, which another checker reports."""
-    if error.has_served or error.must_serve:
+    if error.has_served or error.role is Role.LEADER:
         return False
     return not error.is_connected or (error.do_others_answer and not error.is_broken)
 
@@ -141,7 +142,7 @@ EXCUSES: Final[list[Excuse[Any]]] = [
     Excuse("other-content", Header, lambda header: not describe_same_content(header.path, header.one, header.other)),
     Excuse("etag-of-node", Header, _is_etag_of_another_node),
     Excuse("serves-no-reads", ErrorOfNode, _serves_no_reads),
-    Excuse("follower", ErrorOfNode, lambda error: error.must_serve is False and error.do_others_answer),
+    Excuse("follower", ErrorOfNode, lambda error: error.role is Role.FOLLOWER and error.do_others_answer),
     # A habit, which an object has shown without a fault
     Excuse("varies", Field, _has_habit(Reason.VARIES)),
     Excuse("local", FieldOverTime, _has_habit(Reason.LOCAL)),

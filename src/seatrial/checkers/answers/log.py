@@ -99,13 +99,21 @@ class ChangeOutcome(StrEnum):
         return self in (ChangeOutcome.ERROR, ChangeOutcome.UNKNOWN)
 
 
+class Role(StrEnum):
+    """The role in which a node has declined a read."""
+
+    LEADER = "leader"
+    FOLLOWER = "follower"
+    UNKNOWN = "unknown"  # The system has reported no leader, or has one for each shard.
+
+
 class Reply(Struct, frozen=True, omit_defaults=True):
     """An answer or an error, with the nodes that gave it. A node is None if the client hides it.
 
     Attributes:
         served_by: The node that gave the answer, if the request was redirected.
         is_broken: Whether the read failed, and the node did not decline it as a standby does.
-        must_serve: Whether a node that declined the read was the leader, if the system declares that only that serves.
+        role: Is set if the node has declined the read, and the system declares that only its leader serves.
     """
 
     nodes: tuple[int | None, ...]
@@ -114,7 +122,7 @@ class Reply(Struct, frozen=True, omit_defaults=True):
     error: str = ""
     served_by: int | None = None
     is_broken: bool = False
-    must_serve: bool | None = None
+    role: Role | None = None
 
 
 class SurveyKind(StrEnum):

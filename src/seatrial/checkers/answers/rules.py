@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from seatrial.checkers.answers.fields import ELEMENTS, WHOLE, Answer, field_of, is_rearrangement, is_within
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among, listed
-from seatrial.checkers.answers.log import Change, Failure, Peak, Question, Reading, Reply
+from seatrial.checkers.answers.log import Change, Failure, Peak, Question, Reading, Reply, Role
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity
 from seatrial.checkers.problems import Signature
 from seatrial.history import Json
@@ -134,6 +134,12 @@ class Mismatch:
     @property
     def question(self) -> Question:
         return self.replies.question
+
+    @property
+    def depends_on_leader(self) -> bool:
+        """Whether it is harmless if the nodes that decline the read are followers, which is not known."""
+        roles = {reply.role for reply in self.errors.values()}
+        return roles == {Role.UNKNOWN} and bool(self.replies.answers)
 
     @property
     def observed(self) -> Mapping[str, str]:

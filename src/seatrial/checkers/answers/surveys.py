@@ -20,7 +20,7 @@ from seatrial.checkers.answers import learning, rules
 from seatrial.checkers.answers.fields import Difference, IsExcused
 from seatrial.checkers.answers.habits import Habits
 from seatrial.checkers.answers.late_effects import LATENESS_NS
-from seatrial.checkers.answers.log import UNUSED_KEY, Failure, Question, Reading, Survey, SurveyKind
+from seatrial.checkers.answers.log import UNUSED_KEY, Failure, Question, Reading, Role, Survey, SurveyKind
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import UNREADABLE, Mismatch, Replies
 from seatrial.checkers.problems import Signature
@@ -39,14 +39,14 @@ class ErrorOfNode(Difference):
         is_connected: Whether the node has responded at all.
         do_others_answer: Whether another node has answered the same question.
         is_broken: Whether the node has failed at the read, where a standby must decline it.
-        must_serve: Whether it has declined the read as the leader, or as a follower. None if roles do not matter.
+        role: The role in which it has declined the read, or None if roles do not matter.
     """
 
     has_served: bool
     is_connected: bool
     do_others_answer: bool
     is_broken: bool
-    must_serve: bool | None
+    role: Role | None
 
 
 class _Ending(Enum):
@@ -261,7 +261,7 @@ class OpenSurvey:
             is_connected=is_connected,
             do_others_answer=bool(mismatch.replies.answers),
             is_broken=reply.is_broken and rules.is_broken(mismatch, self._pairs.habits[read]),
-            must_serve=reply.must_serve,
+            role=reply.role,
         )
         return self._is_excused(error)
 

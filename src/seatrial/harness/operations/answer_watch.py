@@ -25,6 +25,7 @@ from seatrial.checkers.answers.log import (
     Reading,
     Reply,
     Retried,
+    Role,
     Survey,
     Surveyed,
     SurveyKind,
@@ -321,12 +322,15 @@ class AnswerWatch:
             await asyncio.sleep(0)  # Comparing many large answers must not stall the event loop.
         return timed_out
 
-    async def _roles(self, completions: Iterable[Completion]) -> dict[int | None, bool]:
-        """Return whether each node is the leader, if only that must serve and some node has declined a read."""
+    async def _roles(self, completions: Iterable[Completion]) -> dict[int | None, Role]:
+        """Return the role of each node, if only the leader must serve and some node has declined a read."""
         if self.find_leader is None or not any(one.is_declined for one in completions):
             return {}
         leader = await self.find_leader()
-        return {node: node == leader for node in self._requests.nodes if node is not None}
+        nodes = (node for node in self._requests.nodes if node is not None)
+        if leader is None:
+            return dict.fromkeys(nodes, Role.UNKNOWN)
+        return {node: Role.LEADER if node == leader else Role.FOLLOWER for node in nodes}
 
     async def _read(self, requests: Sequence[Request], request_s: float, ended_ns: list[int]) -> list[Completion]:
         """Send the requests in order, up to the first that times out. Put the time of each one's end in `ended_ns`."""
@@ -343,7 +347,7 @@ class AnswerWatch:
         return completions
 
 
-def _reply(node: int | None, completion: Completion | None, is_leader: bool | None) -> Reply:
+def _reply(node: int | None, completion: Completion | None, role: Role | None) -> Reply:
     """Return a node's completion as a reply of the log. Without one, the node was not asked."""
     if completion is None:
         return Reply((node,), failure=Failure.NOT_ASKED, error="earlier reads took too long")
@@ -352,7 +356,7 @@ def _reply(node: int | None, completion: Completion | None, is_leader: bool | No
     if completion.timed_out:
         return Reply((node,), failure=Failure.TIMED_OUT, error=completion.error or "")
     if completion.is_declined:
-        return Reply((node,), failure=Failure.REFUSED, error=completion.error or "", must_serve=is_leader)
+        return Reply((node,), failure=Failure.REFUSED, error=completion.error or "", role=role)
     failure = Failure.REFUSED if completion.is_refusal else Failure.DISCONNECTED
     return Reply((node,), failure=failure, error=completion.error or "", is_broken=True)
 

@@ -224,16 +224,21 @@ def test_a_node_that_comes_to_agree_with_the_majority_has_caught_up(read):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("cause", "verdict"), [("removal", "VALID"), ("restart", "UNKNOWN")])
-def test_a_read_may_fail_until_its_object_is_gone_only_if_that_of_a_twin_does(cause, verdict):
+@pytest.mark.parametrize(
+    ("cause", "nodes", "verdict"), [("removal", 2, "VALID"), ("restart", 2, "UNKNOWN"), ("removal", 1, "UNKNOWN")]
+)
+def test_a_read_may_fail_until_its_object_is_gone_only_if_that_of_a_twin_does(cause, nodes, verdict):
+    """Only the last node fails. If no other one answers, the twin cannot show when it expires."""
+
     class Removing(DeclaredStore):
         def _answer(self, node, key, shelf):
             shelf["until"] = shelf["created_at"] + 7
-            if now() > shelf["created_at"] + 1.2 if cause == "removal" else shelf["created_at"] < self._restarted_at:
+            began = shelf["created_at"]
+            if node == nodes and (now() > began + 1.2 if cause == "removal" else began < self._restarted_at):
                 raise Failed("unavailable")
             return super()._answer(node, key, shelf)
 
-    assert verdict_of(judge(record_of(Removing(case_of("", "optional-ttl"))), Checks())) == verdict
+    assert verdict_of(judge(record_of(Removing(case_of("", "optional-ttl", nodes=nodes))), Checks())) == verdict
 
 
 @pytest.mark.slow
