@@ -14,7 +14,7 @@ from seatrial.engine.coverage import Coverage, ProgramCoverage
 from seatrial.harness.output.report.summary import CheckerSummary
 from seatrial.harness.search import resuming
 from seatrial.harness.search.findings.stored_findings import encode_findings
-from seatrial.harness.search.record.journal import JOURNAL, Began, Journal, JournalWriter
+from seatrial.harness.search.record.journal import JOURNAL, WITHHELD, Began, Journal, JournalWriter
 from seatrial.harness.trial.settings.model import BadTrial
 
 
@@ -71,8 +71,11 @@ def test_a_journal_of_format_1_is_upgraded_as_it_is_read(tmp_path):
     began, *records = map(json.loads, file.read_text().splitlines())
     edition = {"topic": "edition", "source": "declared", "value": "0.6", "evidence": "", "key": "edition"}
     began |= {"format": 1, "facts": [edition, *began["facts"]], "withheld_items": ["stale-log"]}
+    began["checklist"] = [item for item in began["checklist"] if item["name"] != "stale-log"]
     for trial in (began["base"], *(record["trial"] for record in records if "trial" in record)):
         trial |= {"format": 2, "planner": 2, "operations_edition": None}
     file.write_text("".join(json.dumps(record) + "\n" for record in (began, *records)))
     again = replayed(tmp_path / "out").result()
     assert ([one.title for one in again.findings], again.facts) == (["lost-write after kill"], result.facts)
+    (withheld,) = (item for item in again.checklist if item.name == "stale-log")
+    assert (withheld.state, withheld.detail) == ("not tested", WITHHELD)

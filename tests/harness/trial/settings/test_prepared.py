@@ -61,3 +61,9 @@ def test_a_fault_enables_the_option_that_it_needs_unless_the_user_has_set_it():
     assert options("kill") == {"proxied": "drawn", "batch": "1"}
     assert options("isolate") == {"proxied": "true", "batch": "1"}
     assert options("isolate", proxied="false", batch="2") == {"proxied": "false", "batch": "2"}
+
+
+@pytest.mark.parametrize(("options", "check"), [({}, "--unavailability-max"), ({"survives_on_all_nodes": "kill"}, "")])
+def test_an_option_declares_what_a_named_system_survives(options, check):
+    trial = Trial(system="etcd", workloads=("kv",), unavailability_max_s=10, options=options)
+    assert Prepared.of(trial).majority_assumed_by() == check

@@ -22,6 +22,7 @@ from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY
 from seatrial.engine.coverage import Coverage
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.search.checklist.items import PlannedItem
+from seatrial.harness.search.checklist.table import CHECKLIST
 from seatrial.harness.search.findings.examination import Examination
 from seatrial.harness.search.findings.stored_findings import StoredFinding
 from seatrial.harness.search.record.result import Verified
@@ -36,6 +37,7 @@ JOURNAL: Final = "journal.jsonl"
 OTHERS: Final = "journals"
 FORMAT: Final = 2
 FIRST_COHORT_OF_0_7: Final = 200_000  # the distance of its seed from that of the first drawn trial
+WITHHELD: Final = "the stored search did not have this item; search again"
 STRICTER_OMISSIONS: Final = {"spare": "node", "member": "replica"}  # Format 1 excused some nodes that took no part.
 
 
@@ -256,6 +258,9 @@ def _upgraded(line: bytes, began: Began | None) -> bytes:
     try:
         for key in record.keys() & {"base", "trial"}:
             record[key] = upgraded(record[key]).fields
+        for name in record.get("withheld_items", ()):  # Only a later edition had these.
+            title = CHECKLIST[name].title
+            record["checklist"].append(PlannedItem(name=name, title=title, seed=0, obstacle=WITHHELD))
         if "facts" in record:
             record["facts"] = [fact for fact in record["facts"] if fact["topic"] != "edition"]
         if began and record.get("type") == "ran":

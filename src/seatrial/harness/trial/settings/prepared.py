@@ -83,8 +83,8 @@ class Prepared:
 
         Such checks are the limit on outages, and the user's checkers, whose assumptions are unknown.
         """
-        is_users_system = not systems.is_named(self.trial.system)
-        if is_users_system and declares_survival(self.driver):
+        is_users_setting = "survives_on_all_nodes" in self.trial.options or not systems.is_named(self.trial.system)
+        if is_users_setting and declares_survival(self.driver):
             return ""  # The user has declared which faults may hit all nodes, so the checks must allow for them.
         if self.trial.unavailability_max_s is not None:
             return "--unavailability-max"
