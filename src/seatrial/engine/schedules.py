@@ -27,12 +27,14 @@ from seatrial.engine.execution import Execution
 from seatrial.frames import Frame
 
 # After this many ranked schedules, one has listed holds. The second number applies if only calls are ranked.
-RANKED_IN_A_ROW, RANKED_IN_A_ROW_AT_CALLS = 3, 1
-EARLY_VISITS: Final = 3  # Every other round of rankings holds only at this many visits to each place.
+RANKED_IN_A_ROW, RANKED_IN_A_ROW_AT_CALLS = 4, 1
+EARLY_VISITS: Final = 3  # A ranking holds at no fewer visits to each place.
+# The rounds of rankings take turns at the first visits and at later ones. Each has about this many holds at the places
+# that have more than EARLY_VISITS.
+EARLY_HOLDS, LATE_HOLDS = 100, 600
+SKIPPED_VISITS_MAX: Final = 10_000  # Each visit before the late holds costs a stop.
 REDRAWING_PERIODS: Final = (2, 1, 8)  # the `Ranking.period` that each round has in turn
-LATE_HOLDS: Final = 600  # The other rounds have about this many holds at the places with more visits.
-SKIPPED_VISITS_MAX: Final = 10_000  # Each visit before those holds costs a stop.
-LATE_WRITE_WEIGHT: Final = 4  # Any other call has the weight 1 in the choice of a late one.
+LIKELY_GAP_WEIGHT: Final = 4  # of a write, or a block with several visits, in the choice of a last place
 PLAIN_PERIOD: Final = 8  # One in this many of the schedules that may have a survey has no holds.
 SURVEYED_PLACES: Final = 100  # A test with this many places is surveyed in every run, and a larger one less often.
 FIRST_FULL_SURVEY: Final = 8  # the number of that schedule, unless the test has few places next to locks
@@ -212,7 +214,7 @@ class Planner:
         self._ranked_in_a_row = 0
         self._ranked_kinds: set[Where] = set()
         self._may_rank = True
-        self._late_calls: Counter[Place] = Counter()
+        self._last_places: Counter[Place] = Counter()
         self._has_surveyed_all = False
         self._messages = 0
         self.is_concurrent = False
@@ -269,47 +271,61 @@ class Planner:
             is_plain = self._count % PLAIN_PERIOD == 0
             return self._new_schedule(() if is_plain else self._holds(delay_ns=0))
         self._ranked_in_a_row += 1
-        ranking = next(self._rankings)
-        holds = self._late_call() if not has_ranked_blocks or ranking.period else ()
+        ranking, has_last_place = next(self._rankings)
+        holds = self._last_place() if has_last_place or not has_ranked_blocks else ()
         if self._count and self._ranked_in_a_row < in_a_row:  # Only listed holds need a survey before them.
             return Schedule(self._seed(), holds, ranking=ranking)
         return self._new_schedule(holds, ranking)
 
-    def _draw_rankings(self) -> Iterator[Ranking]:
-        """Yield rounds of three: fixed ranks, their reverse, and ranks that change.
+    def _draw_rankings(self) -> Iterator[tuple[Ranking, bool]]:
+        """Yield rounds of four: fixed ranks, their reverse, ranks that change, and fixed ranks with a `_last_place`.
 
-        Of any two threads, each is late in one of the first two. Only the third can come between a check and an action.
+        Of any two threads, each is late in one of the first two. The others can come between a check and an action.
         """
         for number, period in enumerate(cycle(REDRAWING_PERIODS)):
-            fixed = Ranking(self._seed(), *(self._late_visits() if number % 2 else (1, EARLY_VISITS)))
-            yield fixed
-            yield msgspec.structs.replace(fixed, is_reversed=True)
-            yield msgspec.structs.replace(fixed, seed=self._seed(), period=period)
+            visits = self._late_visits if number % 2 else self._early_visits
+            fixed = Ranking(self._seed(), *visits())
+            yield fixed, False
+            yield msgspec.structs.replace(fixed, is_reversed=True), False
+            yield Ranking(self._seed(), *visits(), period=period), False
+            yield Ranking(self._seed()), True
 
-    def _late_call(self) -> tuple[Hold, ...]:
-        """Return holds before one call on a shared object. They have no rank, so they outlast all ranked holds.
+    def _last_place(self) -> tuple[Hold, ...]:
+        """Return holds at one ranked block, or before one call on a shared object. They outlast all ranked holds.
 
-        In a pool of threads, each call of a task has another thread, so ranks alone rarely keep one call waiting.
+        Ranks alone rarely keep a thread at one place while the others pass many, least of all in a pool of threads,
+        where each call of a task has another thread.
         """
-        weights = {
-            place: (LATE_WRITE_WEIGHT if "write" in place.name else 1) / (1 + self._late_calls[place]) ** 2
-            for place, candidate in self._candidates.items()
-            if place.where is Where.BEFORE_CALL and candidate.group == OBJECTS and candidate.weight > 1
-        }
+        weights = {}
+        for place, known in self._candidates.items():
+            is_shared_call = place.where is Where.BEFORE_CALL and known.group == OBJECTS and known.weight > 1
+            if is_shared_call or known.group == RANKED_BLOCKS:
+                is_likely = "write" in place.name if is_shared_call else known.visits > 1
+                weights[place] = (LIKELY_GAP_WEIGHT if is_likely else 1) / (1 + self._last_places[place]) ** 2
         if not weights:
             return ()
         (place,) = self._random.choices(list(weights), list(weights.values()))
-        self._late_calls[place] += 1
-        return tuple(Hold(place, visit, ORDER_NS[1]) for visit in range(1, EARLY_VISITS + 1))
+        self._last_places[place] += 1
+        # A later hold is shorter, so its thread overtakes the earlier ones.
+        return tuple(Hold(place, visit, ORDER_NS[1] // visit) for visit in range(1, EARLY_VISITS + 1))
+
+    def _busy_places(self) -> list[Place]:
+        """Return the ranked places that may have more than `EARLY_VISITS`."""
+        ranked = {place: known for place, known in self._candidates.items() if known.group in (RANKED_BLOCKS, OBJECTS)}
+        return [place for place, known in ranked.items() if known.visits + known.may_have_more > EARLY_VISITS]
+
+    def _early_visits(self) -> tuple[int, int]:
+        """Return the first and the last of a range of visits, which is the longer the fewer places are busy."""
+        busy = self._busy_places()
+        return 1, max(EARLY_VISITS, EARLY_HOLDS // len(busy) if busy else 0)
 
     def _late_visits(self) -> tuple[int, int]:
-        """Return the first and the last of a range of visits, which is the longer the fewer places are busy."""
-        ranked = {place: one for place, one in self._candidates.items() if one.group in (RANKED_BLOCKS, OBJECTS)}
-        busy = [place for place, one in ranked.items() if one.visits > EARLY_VISITS or one.may_have_more]
+        """Return such a range around a random visit to the busiest place."""
+        busy = self._busy_places()
         if not busy:
-            return 1, EARLY_VISITS
+            return self._early_visits()
         length = max(2 * EARLY_VISITS, LATE_HOLDS // len(busy))
-        middle = self._visit(max(busy, key=lambda place: ranked[place].visits))
+        middle = self._visit(max(busy, key=lambda place: self._candidates[place].visits))
         first = max(1, min(middle - length // 2, SKIPPED_VISITS_MAX // len(busy)))
         return first, first + length - 1
 
