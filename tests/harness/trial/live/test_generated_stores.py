@@ -15,6 +15,7 @@ from seatrial.checkers.problems import DoubtKind, OmissionKind, Signature
 SWEEPING = {"compaction", "trimming", "resets", "counter"}
 # A system must declare these habits. test_declared_stores.py requires that it passes once it has.
 UNDECLARED = {"timestamps", "coarse-clock", "uptime", "node-names", "leader-flags", "shuffled", "undeclared-expiry"}
+GONE = Signature("answer-changed", "describe is gone")
 QUICK = 6
 SLICE = 25
 STORES = int(os.environ.get("SEATRIAL_TEST_STORES", "200"))
@@ -25,7 +26,7 @@ class Outcome(Enum):
     FOUND = "the damage is a problem"
     UNKNOWN = "the final checks were cut short, or a habit is not declared"
     ADMITTED = "the run says that it compared nothing across that restart"
-    UNDECLARED = "a sound store fails for a habit that it has not declared"
+    EXPIRED = "an undeclared expiry is taken for a loss, which is a known limit"
     SILENT = "served damage passes silently"
     FALSE = "a sound store fails"
 
@@ -33,12 +34,13 @@ class Outcome(Enum):
 def outcome_of(case):
     result, has_served_damage = result_of(case)
     assert not [verdict.reason for verdict in result.verdicts if verdict.crashed]
-    if result.problems.keys() - {ACCEPTED.get(case.accepted)}:
+    if problems := result.problems.keys() - {ACCEPTED.get(case.accepted)}:
         if has_served_damage:
             return Outcome.FOUND
-        return Outcome.UNDECLARED if UNDECLARED.intersection(case.habits) else Outcome.FALSE
+        return Outcome.EXPIRED if problems == {GONE} and "undeclared-expiry" in case.habits else Outcome.FALSE
     doubts = [doubt.text for doubt in result.doubts if doubt.subject == "operations"]
-    if doubts and (has_served_damage or case.habits):
+    names_habit = UNDECLARED.intersection(case.habits) and all("differ without a fault" in one for one in doubts)
+    if doubts and (has_served_damage or names_habit):
         return Outcome.UNKNOWN
     if not has_served_damage:
         return Outcome.FALSE if doubts else Outcome.SOUND
@@ -77,7 +79,6 @@ def omissions_in(case):
 
 
 ITEMS = Signature("answer-changed", "describe: items")
-GONE = Signature("answer-changed", "describe is gone")
 
 
 @pytest.mark.parametrize(
@@ -128,6 +129,14 @@ def test_a_run_names_the_nodes_that_gave_no_answer():
 def test_a_node_that_still_lacks_all_objects_does_not_refute_that_it_keeps_dropped_ones():
     habits = ("resets", "lagging", "uptime", "undeclared-expiry")
     assert outcome_of(Case("keeps-dropped", habits, nodes=2, deadline=(1, 0.005), seed=2673)) is Outcome.FOUND
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("habit", "outcome"), [("declared-expiry", Outcome.SOUND), ("undeclared-expiry", Outcome.EXPIRED)]
+)
+def test_an_expiry_that_no_twin_shows_must_be_declared(habit, outcome):
+    assert outcome_of(Case(habits=(habit,), seed=1254, objects=8)) is outcome
 
 
 @pytest.mark.slow
