@@ -54,6 +54,11 @@ def expect(directory, status, command):
     return output
 
 
+def restore_variables(failure):
+    """Write the private file of a failure of `stress`, which an archive omits."""
+    (failure / "build-environment.json").write_text(json.dumps(dict(os.environ)))
+
+
 def first_object(output):
     return json.JSONDecoder().raw_decode(output, output.index("{"))[0]
 

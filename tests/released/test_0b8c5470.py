@@ -19,6 +19,7 @@ from tests.released.archives import (
     first_object,
     keys_of,
     record_with,
+    restore_variables,
     result_of,
     unpack,
 )
@@ -81,6 +82,7 @@ def test_the_stored_failure_of_stress_still_fails_until_it_is_fixed(stored):
     source = stored / "examples/commit_test.c"
     source.write_text(re.sub("commit_index = index;", r"if (index > commit_index) \g<0>", source.read_text()))
     build_commit_test(stored)
+    restore_variables(stored / "flaky/1")
     fixed = first_object(expect(stored, 0, "verify flaky/1 --jobs 1 --json"))
     assert fixed["findings"][0]["held"] > 0
 

@@ -19,6 +19,7 @@ from tests.released.archives import (
     fail_with,
     injected,
     record_with,
+    restore_variables,
     result_of,
     seatrial,
     unpack,
@@ -105,4 +106,5 @@ def test_the_stored_failures_of_stress_still_fail_until_they_are_fixed(stored):
     expect(stored, 1, "verify flaky/2 --jobs 1")
     source = stored / "shop/tickets/tickets_test.go"
     source.write_text(source.read_text().replace("next.Store(ticket + 1)", "next.Add(1)"))
+    restore_variables(stored / "flaky/1")
     expect(stored, 0, "verify flaky/1 --jobs 1")

@@ -59,6 +59,30 @@ int main(void) {
     pthread_join(thread, NULL);
 }
 """
+ROUND_TRIPS = """#include <arpa/inet.h>
+#include <assert.h>
+#include <pthread.h>
+#include <time.h>
+#include <unistd.h>
+static int listener;
+static void *echo(void *unused) {
+    int peer = accept(listener, NULL, NULL);
+    for (char byte; read(peer, &byte, 1) == 1;) write(peer, &byte, 1);
+    return unused;
+}
+int main(void) {
+    struct sockaddr_in address = {AF_INET, htons(7000), {htonl(INADDR_LOOPBACK)}};
+    listener = socket(AF_INET, SOCK_STREAM, 0);
+    bind(listener, (void *)&address, sizeof address), listen(listener, 1);
+    pthread_t thread;
+    pthread_create(&thread, NULL, echo, NULL);
+    int client = socket(AF_INET, SOCK_STREAM, 0);
+    connect(client, (void *)&address, sizeof address);
+    time_t start = time(NULL);
+    for (char byte = 0; byte < 100; byte++) write(client, &byte, 1), read(client, &byte, 1);
+    assert(time(NULL) - start < 5);
+}
+"""
 # It starts a test program as nextest does: through the runner, first for its list, and then for each test.
 NEXTEST = """import os, subprocess, sys
 if "-vV" in sys.argv:
@@ -142,6 +166,26 @@ def test_a_failure_with_a_delay_counts_within_the_bound_which_verify_keeps_and_s
     assert project.stress("./test", runs=30, options=["--max-delay=100ms"])["validity"] == "VALID"
     last_line = project.seatrial("verify", "found/1").stdout.splitlines()[-1]
     assert last_line == "FIXED       1 of 1 failure fixed, with delays of up to 100 ms"
+
+
+@pytest.mark.full
+def test_only_slow_delays_each_message_on_loopback(project):
+    project.compile(ROUND_TRIPS)
+    assert project.stress("./test", runs=60, options=["--max-delay=100ms"])["validity"] == "VALID"
+    result = project.stress("./test", runs=60, options=["-x", "--slow", "--max-delay=100ms", "--out=found"])
+    assert result["findings"][0]["holds"][0]["is_late_delivery"]
+    assert project.result("verify", "found/1")["answer"] == "still fails"
+
+
+def test_without_the_stored_program_fixed_needs_the_stored_variables(project):
+    project.stress("sh", "-c", '[ -e fixed ] || [ "$WORKERS" != 2 ]', runs=1, options=["--out=found"], WORKERS="2")
+    shutil.rmtree(project.root / "found/1/bundle")
+    (verified,) = project.result("verify", "found/1", WORKERS="1")["findings"]
+    assert (verified["answer"], "today's values of WORKERS" in verified["evidence"]) == ("cannot tell", True)
+    project.write("fixed", "")
+    assert project.result("verify", "found/1")["answer"] == "fixed"
+    (project.root / "found/1/build-environment.json").unlink()
+    assert project.result("verify", "found/1")["answer"] == "cannot tell"
 
 
 @pytest.mark.full

@@ -1,19 +1,29 @@
 """Chooses the length of the delays in a schedule.
 
-Invariant: the delays of one schedule add up to at most `--max-delay`.
+Invariant: the delays of one schedule add up to at most `--max-delay`. Only late delivery on loopback, which needs
+`--slow`, delays each message by so much.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Final
 
 from msgspec import structs
 
-from seatrial.engine.schedules import Schedule
+from seatrial.engine.command import Outcome
+from seatrial.engine.schedules import Planner, Schedule
 
 STEPS_NS: Final = tuple(ms * 1_000_000 for ms in (1, 4, 15, 50, 150, 500))
 LONGEST_PERIOD: Final = 3  # One schedule with delays in this many has exactly the longest.
+
+
+class ThreadPlanner(Planner):
+    """A planner that delays only threads, because it learns of no message on loopback."""
+
+    def learn(self, outcome: Outcome) -> None:  # type: ignore[override]
+        super().learn(replace(outcome, execution=replace(outcome.execution, messages=0)))
 
 
 def delayed_schedule(draw: Callable[[int], Schedule | None], turn: int, max_delay_ns: int) -> Schedule | None:

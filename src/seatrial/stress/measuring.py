@@ -13,7 +13,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.engine.command import Outcome
-from seatrial.engine.schedules import Planner, Schedule
+from seatrial.engine.schedules import Schedule
 from seatrial.engine.stored import Stored
 from seatrial.errors import CannotRunHere
 from seatrial.stress import rates
@@ -98,7 +98,7 @@ class Measurement:
 
     def _new_schedules(self, pool: ThreadPoolExecutor, identity: Identity) -> Generator[bool, None, None]:
         """Draw schedules as a session does, and yield in that order whether each has failed alike."""
-        planner = Planner(self._settings.seed)
+        planner = self._settings.planner(self._settings.seed)
         running = deque([self._start(pool, planner.next())])
         schedules = failed = 0
         while outcome := self._await(running.popleft()):

@@ -82,7 +82,7 @@ class Session:
         settings = self._settings
         seed = Rng(settings.seed).child(f"{case.group}/{case.title}").seed >> 12  # JSON keeps 53 bits.
         runner = Runner(case, rules, self._cancel, limit_s=hangs.timeout_of(case, rules))
-        source = self._source_for(Planner(seed))
+        source = self._source_for(settings.planner(seed))
         return Track(
             case,
             runner,

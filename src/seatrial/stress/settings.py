@@ -6,6 +6,8 @@ import math
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
+from seatrial.engine.schedules import Planner
+from seatrial.stress.delays import ThreadPlanner
 from seatrial.stress.failures import Failure
 from seatrial.stress.reading import Reading
 from seatrial.stress.result import Phase
@@ -32,6 +34,7 @@ class Settings:
         usual_s: The time after which only the first round goes on.
         runs: The number of drawn schedules of each case.
         slow: Whether every schedule after a case's first has delays.
+        delays_loopback: Whether a schedule may delay each message on loopback, so that the delays add up without bound.
         keeps_output: Whether to keep one run's output for each case.
         sought: If set, only this failure ends a session that `fails_fast`, only the schedules in which its test has
             passed count as `runs`, and no program runs whole for its own sake.
@@ -45,11 +48,15 @@ class Settings:
     max_delay_ns: int = 0
     fails_fast: bool = False
     slow: bool = False
+    delays_loopback: bool = False
     together: bool = False
     keeps_output: bool = False
     keeps_coverage: bool = True
     rules: Rules = field(default_factory=Rules)
     sought: Sought | None = None
+
+    def planner(self, seed: int) -> Planner:
+        return Planner(seed) if self.delays_loopback else ThreadPlanner(seed)
 
     @property
     def main_phase(self) -> Phase:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import os
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
@@ -20,7 +20,7 @@ import msgspec
 from msgspec import structs
 
 from seatrial.engine.command import Outcome
-from seatrial.engine.schedules import Hold, Planner, Schedule
+from seatrial.engine.schedules import LOOPBACK, Hold, Planner, Schedule
 from seatrial.frames import Frame
 from seatrial.stress import rates
 from seatrial.stress.delays import total_delay_ns
@@ -143,6 +143,7 @@ class Baseline:
         unmeasured: Why the stored program could not be run, or "" if `rate` was measured on it.
         changed: The names of the variables that differ from the stored ones.
         no_longer_fails: Whether the stored program has passed so often with those that more time would not help.
+        doubt: Why today's variables may hide the failure, if the stored program could not be run with them.
     """
 
     rate: Rate
@@ -151,6 +152,7 @@ class Baseline:
     unmeasured: str = ""
     changed: Sequence[str] = ()
     no_longer_fails: bool = False
+    doubt: str = ""
 
     def describe(self) -> str:
         counts = f"{self.rate.failed:,} of {plural(self.rate.schedules, 'schedule')}"
@@ -171,7 +173,12 @@ class Verifier:
         is_slow = failure.recipe.slow or failure.finding.needs is Need.DELAY
         max_delay_ns = max(failure.recipe.max_delay_ns, total_delay_ns(failure.schedule())) if is_slow else 0
         self._settings = replace(
-            settings, slow=is_slow, max_delay_ns=max_delay_ns, fails_fast=True, keeps_coverage=False
+            settings,
+            slow=is_slow,
+            max_delay_ns=max_delay_ns,
+            delays_loopback=any(hold.place == LOOPBACK for hold in failure.schedule().holds),
+            fails_fast=True,
+            keeps_coverage=False,
         )
         self._store = store
         self._progress = progress
@@ -197,7 +204,7 @@ class Verifier:
         baseline = self._baseline(allow_code=allow_code)
         places = [(_frame_of(shown, case), hold) for shown, hold in zip(finding.holds, schedule.holds, strict=False)]
         needed = baseline.needed and baseline.needed + (FOCUSED_SCHEDULES if places else 0)
-        if needed:
+        if needed and not baseline.doubt:
             self._progress.note(f"{finding.test}: {baseline.describe()}, so {needed:,} must pass")
         watch = Watch(finding, self._failure.recipe, case.invocation.directory)
         runs = needed or (rates.SCHEDULES_MIN if baseline.no_longer_fails else rates.schedules_in_all(baseline.rate))
@@ -259,7 +266,8 @@ class Verifier:
             measurement = Measurement(self._failure, variables, settings, self._progress, allow_code=allow_code)
             rate = measurement.run(passes_max)
         except NoStoredProgram as reason:
-            return Baseline(rate=discovered, needed=needed_by_counts, unmeasured=str(reason))
+            doubt = _doubt_about_variables(self._failure, variables)
+            return Baseline(rate=discovered, needed=needed_by_counts, unmeasured=str(reason), doubt=doubt)
         # A file that the bundle lacks can make the stored program fail more often than the real one did.
         if rate.failed == rate.schedules > 0 and discovered.failed < discovered.schedules:
             return Baseline(rate=discovered, needed=needed_by_counts, unmeasured="the stored program never passes")
@@ -307,6 +315,9 @@ class Verifier:
             return self._answer(Answer.CANNOT_TELL, _reason_in(result))
         others = [one for one in result.findings if one.test == self._failure.finding.test]
         remains = f"; only another failure of this test remains{self._change_of_delay(others[0])}" if others else ""
+        if baseline.doubt:
+            evidence = f"it did not recur, but {baseline.unmeasured}, and {baseline.doubt}"
+            return self._answer(Answer.CANNOT_TELL, f"{evidence}{remains}")
         if needed and watch.passes >= needed:
             passed = f"{plural(watch.passes, 'schedule')} passed{self._describe_holds(held)}"
             unseen = "" if watch.was_seen_by_name else "; the output does not show by name that this test has run"
@@ -349,6 +360,12 @@ def _naming_passed_tests(case: Case, finding: Finding) -> Case:
     options = f"{invocation.environment.get('PYTEST_ADDOPTS', '')} -rpfE".strip()
     environment = {**invocation.environment, "PYTEST_ADDOPTS": options}
     return replace(case, invocation=replace(invocation, environment=environment))
+
+
+def _doubt_about_variables(failure: StoredFailure, changed: Collection[str]) -> str:
+    if not failure.build_environment():
+        return "the stored variables are missing; let `seatrial stress` find the failure here before you fix it"
+    return f"today's values of {listed(sorted(changed))} may hide it; unset those variables" if changed else ""
 
 
 def _reason_in(result: StressResult) -> str:

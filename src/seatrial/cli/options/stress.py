@@ -111,6 +111,7 @@ def stress(
         max_delay_ns=max_delay_ns,
         fails_fast=fail_fast,
         slow=slow,
+        delays_loopback=slow,
         together=together,
         rules=rules,
     )
