@@ -6,7 +6,6 @@ from collections.abc import Mapping
 
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers import registry as systems
-from seatrial.harness.drivers.described_commands import add_described_commands
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.registry import Settings
 
@@ -14,8 +13,6 @@ from seatrial.harness.workloads.registry import Settings
 def driver_of(trial: Trial, options: Mapping[str, str]) -> Driver:
     """Return the driver. What it documents can depend on the operations of `--client`. Raises ValueError."""
     driver = systems.by_name(trial.system, trial.version, options)
-    if not driver.older_build:
-        add_described_commands(driver)
     if trial.client and "operations" in trial.workloads and "operations" in driver.clients:
         client = Settings(client=trial.client, clients=driver.clients).operations_client()
         driver.clients = {**driver.clients, "operations": client or driver.clients["operations"]}
