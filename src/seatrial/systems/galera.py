@@ -45,7 +45,11 @@ SETTINGS = {
     "skip_grant_tables": 1,
     "socket": "../socket",
 }
-TIMEOUTS = "evs.suspect_timeout=PT2S;evs.inactive_timeout=PT4S;evs.keepalive_period=PT0.5S;pc.wait_prim_timeout=P1D"
+# A new view must be given longer than the suspicion of a silent node takes. Otherwise a majority can lose its quorum.
+TIMEOUTS = (
+    "evs.suspect_timeout=PT2S;evs.inactive_timeout=PT4S;evs.install_timeout=PT4S;evs.keepalive_period=PT0.5S;"
+    "pc.wait_prim_timeout=P1D"
+)
 TABLES = {"lists": "text", "registers": "bigint", "accounts": "bigint"}
 STATUS = ("wsrep_local_state_comment", "wsrep_last_committed", "wsrep_cluster_status", "wsrep_cluster_size")
 # If all nodes are connected but have had no quorum for this long, the driver restores it, as an operator would.
