@@ -282,8 +282,10 @@ def stale_log_campaigns(scope: Scope) -> list[Episode]:
         crashes = [replace(crash, target=(1,)), replace(crash, target=successor, duration_us=ARMED_US, until=None)]
     plain = list(crashes)
     if setting.nodes == 3 and not setting.tells_digest:  # Only the former leader can then win, and show its data.
-        plain.append(replace(crash, at_us=wait_us, target=successor, when=structs.replace(when, after_us=0)))
-    with_restart = [restart, *(replace(fault, at_us=fault.at_us + moment_us) for fault in crashes)]
+        any_writes = structs.replace(when, after_us=0, elsewhere=False)  # A node that has only restarted may lead.
+        plain.append(replace(crash, at_us=wait_us, target=successor, when=any_writes))
+    # The crashes are armed during the restart, because a slow one outlasts the election and its first writes.
+    with_restart = [restart, *(replace(fault, at_us=moment_us + ARMED_US // 2) for fault in crashes)]
     episodes = []
     for target in leaders:
         stale = PlannedFault(at_us=0, duration_us=wait_us, kind=cut, target=target, until=until, flood=STALE_WRITES)
