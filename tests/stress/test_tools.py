@@ -209,6 +209,7 @@ def test_the_subtests_of_a_large_go_test_take_turns_and_are_verified_alone(go):
     go.write("quorum_test.go", GO_HEADER + GO_SUBTESTS)
     (finding,) = go.stress("go", "test", runs=40, options=["-x", "--out=found"])["findings"]
     assert (finding["test"], finding["subtest"]) == ("TestJob", "TestJob/state_(last)")
+    assert "this subtest ran alone" in finding["notes"][0]
     assert go.result("verify", "found/1")["answer"] == "still fails"
     go.write("quorum_test.go", GO_HEADER + GO_SUBTESTS.replace("close(done)", "defer close(done)"))
     result = go.stress("go", "test", runs=2)

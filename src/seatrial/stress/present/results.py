@@ -220,6 +220,8 @@ def _notes_on_failure(inquiry: Inquiry, judged: JudgedFailure) -> Iterator[str]:
     if hangs.is_cut(track.runner, suspect.first.run):
         usual = duration(track.durations.longest_s)
         yield f"the schedules that ended took at most {usual}; if it can need so much longer, set --timeout"
+    if track.is_subtest:
+        yield "this subtest ran alone; if it may rely on an earlier one, use --together"
     alone = inquiry.track_alone
     if alone and alone.schedules and not alone.suspects and not alone.ran_no_test:
         yield f"alone, it passed {plural(alone.schedules, 'schedule')}"
