@@ -186,9 +186,9 @@ def test_a_failed_test_replays_in_pytest(tmp_path):
 
 
 def test_a_stored_trial_keeps_its_identity_until_a_setting_changes(tmp_path):
-    trial = Trial(fault_duration_s=(0.2, 9), duration_s=4, seed=1)
+    trial = Trial(format=3, fault_duration_s=(0.2, 9), duration_s=4, seed=1)
     trial.save(tmp_path / "first.toml")
     Trial.load(tmp_path / "first.toml").save(tmp_path / "again.toml")
-    Trial(fault_duration_s=(0.2, 9.5), duration_s=4, seed=1).save(tmp_path / "other.toml")
+    Trial(format=3, fault_duration_s=(0.2, 9.5), duration_s=4, seed=1).save(tmp_path / "other.toml")
     first, again, other = (identity_of(tmp_path / f"{name}.toml") for name in ("first", "again", "other"))
     assert first == again != other
