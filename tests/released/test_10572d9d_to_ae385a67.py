@@ -53,11 +53,12 @@ def assert_ran_the_same_plan(again, stored):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("release", ["10572d9d"], indirect=True)
-def test_the_stored_episodes_are_reported_checked_and_replayed_with_the_same_faults(release):
+def test_episodes_without_a_stored_plan_are_reported_checked_and_planned_again(release):
     for arguments in ("report episodes", "check episodes", "run episodes/trial.toml --out again"):
         status, output = seatrial(release, *arguments.split())
         assert status == 0, output
-    assert injected(release / "again") == injected(release / "episodes")
+    assert "its seed now gives other faults" in " ".join(output.split())
+    assert injected(release / "again")
 
 
 @pytest.mark.slow
