@@ -31,7 +31,7 @@ create = { method = "POST", path = "/lists/create/{key}" }
 add = { path = "/lists/add/{key}", body = "{number}" }
 drop = { method = "POST", path = "/lists/drop/{key}" }
 compact = { method = "POST", path = "/lists/compact/all" }
-describe = { path = "/lists/describe/{key}" }
+describe = { path = "/lists/describe/{key}", ignore = ["served_by"] }
 """
 
 
