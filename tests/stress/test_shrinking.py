@@ -21,6 +21,11 @@ def test_only_the_necessary_holds_remain(needed):
     assert {hold.visit for hold in shrunk.holds} == needed
 
 
+def test_one_hold_remains_even_if_no_single_one_of_the_others_can_be_omitted():
+    attempt = failing_if(lambda by_visit: len(by_visit) == 4 or by_visit.keys() == {2})
+    assert [hold.visit for hold in shrink(Schedule(seed=1, holds=holds(4)), attempt).holds] == [2]
+
+
 def test_a_delay_is_reduced_to_what_the_failure_needs():
     def is_long_enough(by_visit):
         return 2 in by_visit and by_visit[2].is_slow and by_visit[2].duration_ns >= 10 * MILLISECOND

@@ -31,6 +31,7 @@ def shrink(schedule: Schedule, attempt: Attempt, starts_ns: Callable[[], Sequenc
         schedule = _without_stretches(schedule, size, attempt)
         if size == 1 and len(schedule.holds) == count:
             break
+    schedule = _with_one_hold(schedule, attempt)
     schedule = _with_order_only(schedule, starts_ns(), attempt)
     for place in range(len(schedule.holds)):
         schedule = _with_shorter_delay(schedule, place, attempt)
@@ -39,6 +40,14 @@ def shrink(schedule: Schedule, attempt: Attempt, starts_ns: Callable[[], Sequenc
 
 def _with(schedule: Schedule, holds: Sequence[Hold], step: int = 0) -> Schedule:
     return Schedule(seed=schedule.seed + step, holds=tuple(holds))
+
+
+def _with_one_hold(schedule: Schedule, attempt: Attempt) -> Schedule:
+    """Try each hold alone. Ranked holds can undo each other, so that all are needed although one would suffice."""
+    if len(schedule.holds) <= 2:  # Omitting the other one has tried that.
+        return schedule
+    attempts = (attempt(_with(schedule, [hold], step)) for step in range(1 + OTHER_SEEDS) for hold in schedule.holds)
+    return next(filter(None, attempts), schedule)
 
 
 def _with_order_only(schedule: Schedule, starts_ns: Sequence[int], attempt: Attempt) -> Schedule:
