@@ -68,7 +68,9 @@ def test_stress_prints_the_stored_keys_and_names_the_same_function(stored):
     before = json.loads((stored / "flaky/stress.json").read_text())
     now = first_object(expect(stored, 1, "stress -x --seed 1 --jobs 1 --json --out again -- ./commit_test"))
     assert keys_of(before) <= keys_of(now)
-    assert now["findings"][0]["holds"][0]["place"]["function"] == "on_acknowledged"
+    (hold,) = now["findings"][0]["holds"]  # The gap begins at the unlock in the function that line 18 calls.
+    places = {(place["function"], place["line"]) for place in (hold["place"], *hold["callers"])}
+    assert places & {("on_acknowledged", 18), ("on_acknowledged", 19)}
 
 
 @NEEDS_ENGINE
