@@ -102,6 +102,8 @@ def test_each_import_that_the_pages_and_examples_show_works():
     for module, name in shown:
         try:
             exec(f"from {module} import {name}")
+        except ModuleNotFoundError as error:
+            gone.append(error.name)
         except ImportError:
             gone.append(f"{module}.{name}")
     assert without_upgrade_row(gone) == []
