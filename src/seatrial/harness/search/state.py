@@ -26,6 +26,7 @@ class SearchState:
         first_space: The trials as the user has asked for them.
         space: The same, without what the facts have ruled out.
         note: Prints a line for the user.
+        has_written: Whether a run on a cluster like the usual one has had a write acknowledged.
     """
 
     first_space: Space
@@ -34,6 +35,7 @@ class SearchState:
     accounts: Accounts
     note: Callable[[str], None]
     running: list[Task] = field(default_factory=list)
+    has_written: bool = False
 
     def follow_facts(self) -> None:
         """Drop the workloads of registers, once it is known that the system has no keys."""
@@ -46,9 +48,10 @@ class SearchState:
     def follow_writes(self, trial: Trial, run: RunSummary) -> None:
         """Resume a checklist that was skipped for lack of writes. A single node says nothing about a cluster."""
         is_comparable = trial.nodes > 1 or self.space.base.nodes == 1
-        if is_comparable and has_acknowledged_write(run) and self.campaign.checklist.accepts_no_write:
+        self.has_written |= is_comparable and has_acknowledged_write(run)  # That run may end before the first item.
+        if self.has_written and self.campaign.checklist.accepts_no_write:
             self.campaign.record(ChecklistResumed())
-            self.note(f"resuming the checklist, because a write was acknowledged with seed {trial.seed}")
+            self.note("resuming the checklist, because another trial has had a write acknowledged")
 
     def leave_engine(self, reason: str) -> None:
         self.space = self.space.without_engine

@@ -17,6 +17,7 @@ from tests.harness.search.simulated import (
 
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Doubt, DoubtKind, Signature
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.checklist.items import NO_WRITE, Checklist, PlannedItem
@@ -212,3 +213,15 @@ def test_a_checklist_without_a_write_resumes_once_another_trial_gets_one(tmp_pat
     assert [item.name for item in result.checklist if item.detail == NO_WRITE] == ([] if is_resumed else OF_KILLS)
     assert log.getvalue().count("resuming the checklist") == is_resumed
     assert replayed(journals_in(tmp_path / "a")[0]).shown_checklist() == result.checklist
+
+
+def test_the_writes_of_an_item_that_ends_before_the_first_one_count_too(tmp_path):
+    def only_the_second_item_writes(job, run):
+        doubts = (Doubt(DoubtKind.CONDITION, "no write", NOTHING_ACKNOWLEDGED),) * (job.seed == 1_000_000)
+        writes = (Count(CountKind.WRITES, "", 5),) * (job.seed == 2_000_000)
+        return replace(run, summary=structs.replace(run.summary, doubts=doubts, established=writes))
+
+    pool = SimulatedPool(width=2, spoils=only_the_second_item_writes)
+    pool.driver = type("WithStatus", (Driver,), {"tells_leader": True})()
+    pool.seconds_of = lambda job: 1.5 if job.seed == 1_000_000 else 1
+    assert NO_WRITE not in [item.detail for item in search_in(tmp_path / "a", pool, budget_s=10).checklist]

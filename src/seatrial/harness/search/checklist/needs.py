@@ -117,7 +117,8 @@ WRITTEN_MEANWHILE: Final = Need(
 )
 MINORITY_SAFE: Final = Need(
     {CountKind.MINORITIES_SAFE: "{nodes} acknowledged none, or only writes that were read back later"},
-    "{nodes} acknowledged writes that were not all read back later; use --workload set",
+    "{nodes} acknowledged writes that were not all read back later; the workload set reads them, but only a sample "
+    "if the nodes report a digest",
     Nodes.ABSENT,
 )
 SNAPSHOT_TAKEN: Final = Need(
