@@ -50,7 +50,7 @@ def with_nodes(scenario: Callable[[ProcessCluster], Awaitable[None]], nodes: int
 
 async def put(cluster: ProcessCluster, node: int = 1) -> str:
     """Write to the node; the name of the error that its disk gave it, or nothing."""
-    at = cluster.addresses(node).at
+    at = cluster.addresses(node)
     assert at is not None
     async with httpx.AsyncClient(trust_env=False, timeout=20) as http:
         return (await http.put(f"http://{at.address('peer')}/x", content=b"1")).text

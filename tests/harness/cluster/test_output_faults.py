@@ -31,7 +31,7 @@ def test_a_node_that_logs_each_request_stands_still_until_somebody_reads(tmp_pat
     async def run() -> None:
         spec = ClusterSpec(system=f"{CHATTY}:Chatty", nodes=1, links=False, directory=tmp_path)
         async with spawn_cluster(spec) as cluster:
-            at = cluster.addresses(1).at
+            at = cluster.addresses(1)
             assert at is not None
             counted: Counter[str] = Counter()
             async with cluster.machines.stalled_output(1, counted):
