@@ -293,7 +293,13 @@ def test_a_search_recognizes_the_stored_signatures_and_keeps_their_entries(with_
         with_raftkv, "--option mistake=aborts,forgets --findings searched/findings.toml --repeat 1"
     )
     assert status == 1, result
-    assert anomalies(stored).keys() <= {name for name, finding in anomalies(result).items() if not finding["is_new"]}
+    found = anomalies(result)
+    assert [name for name in anomalies(stored) if found[name]["is_new"]] == ["answer-changed"]
+    # The stored signature does not say that the object is gone, so its script gives a new finding.
+    assert "'answer-changed after kill'" in found["answer-changed"]["from_entry"]
+    assert [(one["title"], one["answer"]) for one in result["verified"]] == [
+        ("answer-changed after kill", "still fails")
+    ]
     assert titles("searched") <= titles("again")
     assert stored.keys() <= result.keys()
 
