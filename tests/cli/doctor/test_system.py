@@ -96,7 +96,7 @@ def doctor(file, capsys):
 @pytest.mark.slow
 @pytest.mark.full
 def test_a_sound_description_is_ready(tmp_path, capsys):
-    status, report = doctor(describe(tmp_path), capsys)
+    status, report = doctor(describe(tmp_path, more="witnesses = [2]"), capsys)
     assert (status, report["problem"]) == (0, [])
     (on_witness,) = report["note"]
     assert on_witness.startswith("not tested: whether node 2 has joined")
