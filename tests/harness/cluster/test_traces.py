@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.checkers.problems import Signature
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.environments.local.process import crash_log_of
 from seatrial.harness.output.rundir import RunDirectory
@@ -91,14 +90,13 @@ def test_two_bugs_have_two_signatures(runtime, tmp_path):
 
 
 @pytest.mark.parametrize(("shape", "anomaly"), [("wrapped", "process-crashed"), ("wrapped_in_thread", "thread-died")])
-def test_only_an_entry_of_release_0_6_matches_by_the_outermost_error(shape, anomaly, tmp_path):
+def test_no_entry_matches_by_the_outermost_error(shape, anomaly, tmp_path):
     problem = problem_after([*RUNTIMES["python"][1], shape, "vote"], tmp_path)
     stored = {"anomaly": anomaly, "error": "RuntimeError cannot start", "place": "wrapped"}
     assert problem.signature.place == "vote"
-    assert Signature(**stored).recurs_as(problem)
-    for is_new in (False, True):
-        cause = StoredCause(harm=problem.signature.harm, is_root_cause=is_new, **stored)
-        assert StoredFinding(title="", cause=cause, trial={}).describes(problem) != is_new
+    for is_root_cause in (False, True):
+        cause = StoredCause(harm=problem.signature.harm, is_root_cause=is_root_cause, **stored)
+        assert not StoredFinding(title="", cause=cause, trial={}).describes(problem)
 
 
 @pytest.mark.full
