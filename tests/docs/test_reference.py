@@ -121,7 +121,7 @@ INTERNAL = {
         "last_state leaders_in links member_came member_left overdue_nodes poll record_messages sent_messages "
         "still_serving unsupported_reason",
         "Driver": "companion_ports gives_digests implements linked_ports tells_leader",
-        "Node": "as_node at node",
+        "Node": "node",
         "cluster.kv": "close",
         "cluster.log()": "close",
         "cluster.members": "close",
