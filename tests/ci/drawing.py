@@ -4,9 +4,7 @@ Invariant: the draw depends only on its arguments, so a run can be repeated or r
 """
 
 import hashlib
-from collections.abc import Callable, Iterable, Iterator, Sequence
-
-from tests.ci.costs import Cost
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 
 def is_among(test: str, places: Iterable[str]) -> bool:
@@ -19,23 +17,22 @@ def shuffled(tests: Iterable[str], seed: int) -> list[str]:
     return sorted(tests, key=lambda test: hashlib.sha256(f"{seed} {test}".encode()).digest())
 
 
-def in_turns(groups: Sequence[Sequence[str]], cost_of: Callable[[str], Cost]) -> Iterator[str]:
+def in_turns(groups: Sequence[Sequence[str]], cpu_s: Mapping[str, float]) -> Iterator[str]:
     """Yield the tests of all groups, so that each group has had about the same CPU time at any point."""
     timed = []
     for group in groups:
         spent_s = 0.0
         for test in group:
             timed.append((spent_s, test))
-            spent_s += cost_of(test).cpu_s
+            spent_s += cpu_s[test]
     return (test for _, test in sorted(timed, key=lambda pair: pair[0]))
 
 
-def within_budget(tests: Iterable[str], budget: Cost, cost_of: Callable[[str], Cost]) -> list[str]:
+def within_budget(tests: Iterable[str], budget_s: float, cpu_s: Mapping[str, float]) -> list[str]:
     """Return each test that fits what those before it have left."""
-    drawn, left = [], budget
+    drawn, left_s = [], budget_s
     for test in dict.fromkeys(tests):
-        cost = cost_of(test)
-        if cost.cpu_s <= left.cpu_s and cost.wall_s <= left.wall_s:
+        if cpu_s[test] <= left_s:
             drawn.append(test)
-            left = Cost(left.cpu_s - cost.cpu_s, left.wall_s - cost.wall_s)
+            left_s -= cpu_s[test]
     return drawn

@@ -5,12 +5,12 @@ from collections import Counter, defaultdict
 from pathlib import Path
 
 import pytest
-from tests.ci.costs import UNKNOWN, read_costs
+from tests.ci.costs import UNKNOWN_S, read_costs
 from tests.ci.cpu_clock import CpuClock
 from tests.ci.drawing import in_turns, is_among, shuffled, within_budget
 from tests.ci.journal import Journal, Outcome, Queue, Result
 from tests.ci.long_runs import read_long_runs
-from tests.ci.steps import BUDGET, MAIN_QUEUE
+from tests.ci.steps import BUDGET_CPU_S, MAIN_QUEUE
 
 ALWAYS = ["tests/tidy/test_make_targets.py::test_the_target_passes[linters]", "tests/tidy/test_tidy.py"]
 PLANTED_BUGS = ["tests/harness/planted"]
@@ -59,19 +59,19 @@ def sampled(items, seed):
 
 
 def drawn(items, settings):
-    """Return the quick tests, and the costly ones that fit the budget. The longest files come first."""
-    costs = defaultdict(lambda: UNKNOWN, read_costs())
+    """Return the quick tests, and the costly ones that fit the budget. The costliest files come first."""
+    cpu_s = defaultdict(lambda: UNKNOWN_S, read_costs())
     tests = shuffled((item.nodeid for item in items if is_costly(item)), settings.seed)
     first, *groups = (
         [test for test in tests if is_among(test, places)]
         for places in ([*settings.last_failures, *ALWAYS], PLANTED_BUGS, STORED_DATA, settings.changed_tests)
     )
-    chosen = set(within_budget([*first, *in_turns(groups, costs.__getitem__), *tests], BUDGET, costs.__getitem__))
-    wall_s_by_file = Counter()
+    chosen = set(within_budget([*first, *in_turns(groups, cpu_s), *tests], BUDGET_CPU_S, cpu_s))
+    cpu_s_by_file = Counter()
     for item in items:
-        wall_s_by_file[item.path] += costs[item.nodeid].wall_s if item.nodeid in chosen else 0
+        cpu_s_by_file[item.path] += cpu_s[item.nodeid] if item.nodeid in chosen else 0
     kept = [item for item in items if item.nodeid in chosen or not is_costly(item)]
-    return sorted(kept, key=lambda item: -wall_s_by_file[item.path])
+    return sorted(kept, key=lambda item: -cpu_s_by_file[item.path])
 
 
 def skip_reason_of(report):

@@ -9,7 +9,6 @@ import sys
 import time
 from pathlib import Path
 
-from tests.ci.costs import Cost
 from tests.ci.cpu_clock import CpuClock
 from tests.ci.journal import Journal, Outcome, Result
 from tests.ci.long_runs import ROOT, LongRun, read_long_runs
@@ -17,8 +16,7 @@ from tests.ci.settings import Settings
 
 MAIN_QUEUE = "main"
 MAIN_WORKERS = 3  # Tests of real processes spend half of their time waiting.
-QUEUE_S = 12 * 60  # The steps before the main queue take the rest of 25 minutes on two cores.
-BUDGET = Cost(cpu_s=2 * QUEUE_S, wall_s=MAIN_WORKERS * QUEUE_S)
+BUDGET_CPU_S = 17 * 60  # for the costly tests. With the steps before them, a run then fits 25 minutes on two cores.
 FAILURES_MAX = 5
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "seatrial"
 CLEAN_UP_S = 120  # for an interrupted step to stop its nodes

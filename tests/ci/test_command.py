@@ -95,7 +95,7 @@ class Project:
             name = directory.rpartition("/")[2]
             text = f'@pytest.mark.full\n@pytest.mark.parametrize("n", range(10))\ndef test_{name}(n):\n'
             self.write(f"{directory}/test_{name}.py", f'{HEADER}{text}    assert os.getenv("FAILS") != f"{name}{{n}}"')
-            costs |= {f"{directory}/test_{name}.py::test_{name}[{n}]": (steps.BUDGET.cpu_s / 6, 1) for n in range(10)}
+            costs |= {f"{directory}/test_{name}.py::test_{name}[{n}]": steps.BUDGET_CPU_S / 6 for n in range(10)}
         self.write("tests/ci/costs.json", json.dumps(costs))
 
     def functions_that_ran(self):
