@@ -129,6 +129,7 @@ def test_list_prints_a_line_each(what: str, capsys: pytest.CaptureFixture[str]) 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", ["run", "up", "serve", "check", "proxy", "list", "report"])
+@pytest.mark.full
 def test_every_command_has_its_help(command: str) -> None:
     program = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()", command, "--help"]
     done = subprocess.run(program, capture_output=True, text=True, timeout=30, check=False)

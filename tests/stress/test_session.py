@@ -177,6 +177,7 @@ def test_only_slow_delays_each_message_on_loopback(project):
     assert project.result("verify", "found/1")["answer"] == "still fails"
 
 
+@pytest.mark.full
 def test_without_the_stored_program_fixed_needs_the_stored_variables(project):
     project.stress("sh", "-c", '[ -e fixed ] || [ "$WORKERS" != 2 ]', runs=1, options=["--out=found"], WORKERS="2")
     shutil.rmtree(project.root / "found/1/bundle")

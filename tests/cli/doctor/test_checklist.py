@@ -46,6 +46,7 @@ def test_a_failure_beside_other_items_counts_only_if_it_recurs_alone(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_an_interrupted_checklist_still_ends_with_the_result(tmp_path):
     with subprocess.Popen(
         [sys.executable, "-m", "seatrial", "doctor", "--system", "builtin", "--nodes", "1"],

@@ -86,6 +86,7 @@ def test_an_entry_is_not_fixed_while_another_problem_may_stand_in_for_it(was_stu
 @pytest.mark.parametrize("accepted", ["", "known"])
 @pytest.mark.parametrize("renamed", [Signature("add-member-failed"), Signature("process-crashed", "panic", "append")])
 @pytest.mark.parametrize("is_rare", [False, True])
+@pytest.mark.full
 def test_a_script_that_fails_under_another_signature_is_a_new_finding_and_no_fix(
     accepted, renamed, is_rare, entry, tmp_path
 ):

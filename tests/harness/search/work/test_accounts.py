@@ -82,6 +82,7 @@ def test_the_checklist_leaves_time_for_the_finding_of_a_drawn_trial(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_an_item_that_outlasts_all_accounts_takes_nothing_from_the_budget(tmp_path):
     pool = SimulatedPool(lambda trial, kinds: [LOST] * (trial.seed == 3))
     pool.seconds_of = lambda job: 400 if job.seed >= 1_000_000 else 2

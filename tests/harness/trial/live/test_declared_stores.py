@@ -149,6 +149,7 @@ def test_an_expiry_does_not_mend_a_difference_between_nodes(damage, habits, verd
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 7])
 @pytest.mark.parametrize(("loading_s", "verdict"), [(3, "VALID"), (1000, "INVALID")])
+@pytest.mark.full
 def test_an_object_that_may_expire_gets_time_to_load_while_others_leave_the_list(loading_s, verdict, seed):
     class Loading(DeclaredStore):
         def _answer(self, node, key, shelf):

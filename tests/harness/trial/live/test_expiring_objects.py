@@ -467,6 +467,7 @@ def test_a_follower_that_refuses_the_twin_excuses_no_other_error(damage, result)
         ("for good", "fails", "UNKNOWN"),
     ],
 )
+@pytest.mark.full
 def test_an_object_that_is_unreadable_until_it_expires_does_not_pass(damage, expired, result):
     class Corrupting(Tables):
         """A table lives for 8 s. The first restart may make it unreadable."""

@@ -61,6 +61,7 @@ def compared(result):
 @pytest.mark.sampled(4)
 @pytest.mark.parametrize("queue_s", [0.26, 0.7, 1000])
 @pytest.mark.parametrize("text", ["text 20..20", "1..2"])
+@pytest.mark.full
 def test_a_queue_that_a_restart_drains_is_no_damage_and_no_habit(queue_s, text):
     result = result_of(queue_s, text=text)
     assert (verdict_of(result), result.warnings) == ("VALID", [])
@@ -87,6 +88,7 @@ def test_a_run_says_that_it_compared_nothing_if_no_read_has_shown_a_change():
     [{"queue_s": 0.01}, {"queue_s": 4}, {"queue_s": 3, "text": "1..2", "settles_within": 4}],
     ids=["a read has shown it", "the run has waited for that", "its time has passed"],
 )
+@pytest.mark.full
 def test_an_object_is_compared_once_its_change_is_done(settings, damage, verdict):
     result = result_of(damage=damage, **settings)
     assert verdict_of(result) == verdict
@@ -94,6 +96,7 @@ def test_an_object_is_compared_once_its_change_is_done(settings, damage, verdict
 
 
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("loses-row", "INVALID")])
+@pytest.mark.full
 def test_a_cohort_keeps_in_step_with_a_slow_queue_whose_changes_have_no_value_of_their_own(damage, verdict):
     result = judge(record_of(Serial(case_of(damage, objects=6))), Checks())
     assert (verdict_of(result), compared(result) >= 6) == (verdict, True)
@@ -176,6 +179,7 @@ def test_a_removal_that_a_restart_completes_is_no_loss(case):
 
 @pytest.mark.parametrize("work_s", [0.01, 0.7, 1.1], ids=["done before the read", "done later", "done just in time"])
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("replays", "UNKNOWN")])
+@pytest.mark.full
 def test_a_past_purge_does_not_explain_what_a_restart_takes_from_older_objects(work_s, damage, verdict):
     result, has_served_damage = outcome_of(
         QueueCase(damage=damage, work="ages", work_s=work_s, row_age_s=1.2, objects=4)
@@ -184,12 +188,14 @@ def test_a_past_purge_does_not_explain_what_a_restart_takes_from_older_objects(w
 
 
 @pytest.mark.parametrize(("damage", "work_s", "is_past"), [("", 3, False), ("replays", 0.01, True)])
+@pytest.mark.full
 def test_a_purge_that_is_marked_as_a_reset_is_timed_too(damage, work_s, is_past):
     result, _ = outcome_of(QueueCase(damage=damage, work="ages", work_s=work_s, row_age_s=1.2, resets=True, objects=4))
     assert not result.problems
     assert any("lost it differently" in one.text for one in result.doubts) == is_past
 
 
+@pytest.mark.full
 def test_mirrors_are_given_up_if_their_changes_fall_far_behind():
     def mirrors_in(record):
         return [one.key for one in record.observed.claims.operations.log if isinstance(one, Twinned) and one.is_mirror]
@@ -208,6 +214,7 @@ def test_mirrors_are_given_up_if_their_changes_fall_far_behind():
     assert verdict_of(judge(record, Checks())) == "UNKNOWN"
 
 
+@pytest.mark.full
 def test_a_replayed_purge_that_is_slower_on_twins_leaves_the_log_of_a_sound_store():
     """No rule can tell these apart, so the manual states this limit."""
     sound = QueueCase(work="ages", work_s=3.2, row_age_s=1.2, objects=4)
@@ -340,6 +347,7 @@ def test_a_purge_on_a_timer_that_was_quick_by_chance_is_no_finding_if_a_mirror_l
 
 @pytest.mark.parametrize(("loses_write", "verdict"), [(False, "VALID"), (True, "UNKNOWN")])
 @pytest.mark.parametrize(("pace", "work_s"), [("", 8), ("ticks", 12), ("rows", 0.3)])
+@pytest.mark.full
 def test_a_slow_purge_does_not_pass_a_write_that_is_lost_after_a_restart(
     monkeypatch, pace, work_s, loses_write, verdict
 ):
@@ -373,6 +381,7 @@ def test_a_field_that_a_queued_request_changes_in_newer_objects_is_no_finding():
     [("", False, 0, "INVALID"), ("", True, 0, "INVALID"), ("ages", False, 0, "INVALID"), ("ages", False, 2, "INVALID")],
     ids=["it removes nothing", "it is only marked so", "it is too quick", "the damage is no loss"],
 )
+@pytest.mark.full
 def test_a_purge_hides_no_difference_from_twins_that_it_does_not_explain(monkeypatch, work, resets, kept, verdict):
     class DamagedByAdd(QueueStore):
         """The first `add` to a list after a restart leaves `kept` copies of its earlier rows."""
@@ -402,6 +411,7 @@ def test_a_replayed_purge_is_a_finding_if_the_read_declares_its_time():
     ("pace", "work_s", "row_age_s"),
     [("", 3.2, 0), ("ticks", 3, 0), ("lists", 0.3, 0), ("lists", 0.3, 1.2), ("rows", 0.08, 1.2)],
 )
+@pytest.mark.full
 def test_a_slow_or_progressive_purge_is_not_taken_for_a_past_one(pace, work_s, row_age_s):
     case = QueueCase(work="ages", pace=pace, work_s=work_s, row_age_s=row_age_s, objects=4, seed=2 if pace else 1)
     result, _ = outcome_of(case)
@@ -429,6 +439,7 @@ def test_a_wait_that_has_outlasted_its_objects_is_not_repeated(declares_ttl):
 
 @pytest.mark.parametrize("has_key", [False, True])
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("forgets", "INVALID"), ("loses-row", "INVALID")])
+@pytest.mark.full
 def test_maintenance_that_no_read_shows_hides_no_loss(has_key, damage, verdict):
     result, _ = outcome_of(QueueCase(damage=damage, has_key=has_key, objects=None))
     assert verdict_of(result) == verdict
@@ -437,6 +448,7 @@ def test_maintenance_that_no_read_shows_hides_no_loss(has_key, damage, verdict):
 
 
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("forgets", "INVALID")])
+@pytest.mark.full
 def test_maintenance_that_a_restart_completes_explains_only_what_it_does_to_a_twin(damage, verdict):
     result, _ = outcome_of(QueueCase(damage=damage, work="trims", work_s=15, objects=None))
     assert verdict_of(result) == verdict

@@ -79,6 +79,7 @@ def test_the_chance_is_that_of_the_definition(these, others):
 @pytest.mark.slow
 @pytest.mark.parametrize("other", [0.1, 0.3, 0.5])
 @pytest.mark.parametrize("own", [0.3, 1.0])
+@pytest.mark.full
 def test_a_right_fix_is_mostly_fixed_and_never_still_fails(own, other):
     found = answers([(other, [OTHER]), (own, [LOST])], [(other, [OTHER])])
     assert not found["still fails"] and found["fixed"] >= 0.8 * SEEDS, found
@@ -111,6 +112,7 @@ def test_a_right_fix_is_mostly_fixed_and_never_still_fails(own, other):
         "a third is left",
     ],
 )
+@pytest.mark.full
 def test_a_wrong_fix_is_not_fixed(old, new, has_old_build):
     """A comparison of two rates errs in a few of a hundred cases."""
     found = answers(old, new, has_old_build=has_old_build)
