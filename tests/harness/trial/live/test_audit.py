@@ -165,7 +165,6 @@ def audit_after_failures(workloads):
 @pytest.mark.parametrize("workloads", [1, 2])
 @pytest.mark.parametrize("writers", [(1, 2, 3), (3,)])
 @pytest.mark.parametrize("per_node", [False, True])
-@pytest.mark.slow
 @pytest.mark.full
 def test_a_quota_that_only_the_repeated_writes_fill_is_no_lock(writers, workloads, per_node):
     def accepts(node, key):

@@ -103,7 +103,6 @@ ITEMS = Signature("answer-changed", "describe: items")
     ],
     ids=lambda value: "+".join((value.damage, *value.habits)) if isinstance(value, Case) else "",
 )
-@pytest.mark.slow
 @pytest.mark.full
 def test_a_store_has_exactly_its_own_problems(case, signatures):
     assert signatures_in(case) == signatures

@@ -53,7 +53,6 @@ def outcome_of(store):
 
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("list-lost", "INVALID")])
-@pytest.mark.slow
 @pytest.mark.full
 def test_a_list_must_keep_the_ids_of_the_objects_that_exist(form, damage, verdict):
     case = case_of(damage, "optional-ttl", "lost-responses", "resets", episode=1, objects=6)
