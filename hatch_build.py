@@ -69,7 +69,8 @@ class CompilingHook(BuildHookInterface[Any]):
         return self.target_name == "wheel" and os.environ.get("SEATRIAL_COMPILE") == "1"
 
     def dependencies(self) -> list[str]:
-        return ["mypy>=1.15", "setuptools>=65", "msgspec>=0.19"] if self._is_wanted() else []
+        for_mypyc = ["mypy>=1.15", "setuptools>=65", "msgspec>=0.19"] if self._is_wanted() else []
+        return ["platformdirs>=4.3", *for_mypyc]  # `seatrial.engine.build` imports it.
 
     def _add_engine(self, source: Path, scratch: Path, build_data: dict[str, Any]) -> None:
         sys.path.insert(0, str(source))
