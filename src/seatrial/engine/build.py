@@ -1,6 +1,6 @@
 """Takes the engine from the wheel or compiles it, and caches it under the digest of its source.
 
-The build of the wheel imports this module, so it and its imports may use only the standard library.
+The build of the wheel imports this module, so `hatch_build.py` must list each library that it or its imports need.
 """
 
 from __future__ import annotations
