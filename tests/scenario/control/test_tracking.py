@@ -84,7 +84,8 @@ static int write_under_timer(void) {
 }
 """
 HARMED = '{ keep_guard_away(); must(write_under_timer(), "write"); }'
-FAILS_IN_PAUSE = 'set_timer(1000); pause(); set_timer(0); must(0, "pause");'
+# `alarm` stops the timer without a filtered call, which one more signal could interrupt.
+FAILS_IN_PAUSE = 'set_timer(1000); pause(); alarm(0); must(0, "pause");'
 starts_without_filter = pytest.mark.skipif(bool(cannot_attach()), reason="a filter cannot be attached")
 can_gain_privileges = pytest.mark.skipif(
     bool(unavailable()) or has_opaque_rings() or "NoNewPrivs:\t1" in Path("/proc/self/status").read_text(),
