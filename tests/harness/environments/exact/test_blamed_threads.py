@@ -35,25 +35,25 @@ def outage_with(*looks, are_goroutines=False):
     return problem
 
 
+def is_described_by_entry_at(place, problem):
+    cause = StoredCause(harm=Harm.OUTAGE, anomaly="no-recovery", place=place, is_root_cause=True)
+    return StoredFinding(title="known", cause=cause, trial={}).describes(problem)
+
+
 @pytest.mark.parametrize(
-    ("functions", "title", "place_in_0_7"),
+    ("functions", "title"),
     [
-        (["await_work"], "no-recovery", "await_work"),
-        (["receive", "await_work"], "no-recovery", "await_work"),
-        (["await_work", "send"], "no-recovery in send", "await_work"),
-        (["await_work", "update"], "no-recovery in update", "update"),
+        (["await_work"], "no-recovery"),
+        (["receive", "await_work"], "no-recovery"),
+        (["await_work", "send"], "no-recovery in send"),
+        (["await_work", "update"], "no-recovery in update"),
     ],
 )
-def test_the_title_names_no_idle_thread_and_a_released_entry_still_fits(functions, title, place_in_0_7):
+def test_an_idle_thread_is_not_in_the_title_and_matches_no_entry(functions, title):
     problem = outage_with(functions)
     assert (problem.signature.describe(), len(problem.threads)) == (title, len(functions))
-
-    def is_described(place):
-        cause = StoredCause(harm=Harm.OUTAGE, anomaly="no-recovery", place=place, is_root_cause=True)
-        return StoredFinding(title="known", cause=cause, trial={}).describes(problem)
-
-    assert is_described(place_in_0_7) and not is_described("receive")
-    assert is_described("await_work") == (place_in_0_7 == "await_work")
+    for place in WAITS:
+        assert is_described_by_entry_at(place, problem) == title.endswith(f" in {place}")
 
 
 @pytest.mark.parametrize(
@@ -66,9 +66,8 @@ def test_the_title_names_no_idle_thread_and_a_released_entry_still_fits(function
         ([["update", "receive"], ["receive", "update"]], False, False),
     ],
 )
-def test_a_lock_is_blamed_only_if_nobody_takes_it_but_the_entry_of_0_9_still_fits(looks, are_goroutines, is_blamed):
+def test_a_lock_is_blamed_only_if_nobody_takes_it(looks, are_goroutines, is_blamed):
     problem = outage_with(*looks, are_goroutines=are_goroutines)
     assert problem.signature.describe() == ("no-recovery in update" if is_blamed else "no-recovery")
     assert any("a lock" in text for text in problem.threads) is is_blamed
-    cause = StoredCause(harm=Harm.OUTAGE, anomaly="no-recovery", place="update", is_root_cause=True)
-    assert StoredFinding(title="known", cause=cause, trial={}).describes(problem)
+    assert is_described_by_entry_at("update", problem) is is_blamed
