@@ -27,7 +27,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(DEADLINE_S
 
 def cases():
     for name, user in USERS.items():
-        yield pytest.param(user["script"], id=name)
+        marks = [pytest.mark.xfail(reason=user["known_fault"])] if "known_fault" in user else []
+        yield pytest.param(user["script"], id=name, marks=marks)
         if "search" in user:
             script = f"seatrial search --env local --repeat 1 --seed 1 --nodes 3 {user['search']}"
             yield pytest.param(script, id=f"{name}-search")

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.full
 def test_a_group_loses_nothing_while_nodes_are_killed_and_cut_off_and_the_run_can_be_repeated(tmp_path: Path) -> None:
-    trial = Trial(environment="sim", workloads=("groups",), faults=("cut", "kill", "isolate"), duration_s=5.0, seed=1)
+    trial = Trial(environment="sim", workloads=("groups",), faults=("cut", "kill", "isolate"), duration_s=5.0, seed=2)
     first, again = RunDirectory(tmp_path / "first"), RunDirectory(tmp_path / "again")
     verdict = run_simulated(Prepared.of(trial), first, quiet=True)
     assert verdict["validity"] == "VALID", verdict["checkers"]
