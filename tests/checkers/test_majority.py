@@ -63,6 +63,8 @@ def judged(
         {"second": ("isolate", (1,))},
         {"second": ("kill", (1, 2))},
         pytest.param({"required": ()}, id="in a handwritten plan"),
+        pytest.param({"required": (), "more_faults": outage(2, "latency", (2,), 11, 1)}, id="after another fault"),
+        pytest.param({"required": (), "more_faults": outage(2, "latency", (2,), 42, 5)}, id="before another fault"),
     ],
 )
 def test_a_stall_without_a_minority_fails(run):
@@ -92,6 +94,8 @@ def test_a_stall_that_may_be_right_is_only_listed_as_not_tested(run):
         {"second": ("kill", (1, 2, 3))},
         {"required": (), "sending_s": 10},
         {"required": (), "more_faults": outage(2, "disk-full", (2,), 5, 30)},
+        {"required": (), "more_faults": outage(2, "latency", (2,), 20, 1)},
+        {"required": (), "more_faults": outage(2, "wipe", (2,), 4, 1)},
     ],
 )
 def test_progress_or_an_outage_that_requires_none_passes(run):

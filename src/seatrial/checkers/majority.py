@@ -1,12 +1,12 @@
 """Checks that the other nodes keep accepting writes while a minority is stopped, paused or isolated.
 
-An outage is judged if the clients keep sending, and no other fault explains their errors. Primary-backup and chain
-replication rightly stop serving, and say so with `majority_serves = false`.
+An outage is judged while the clients keep sending, from the end of each other fault to the start of the next one.
+Primary-backup and chain replication rightly stop serving, and say so with `majority_serves = false`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
@@ -34,7 +34,7 @@ class MajorityRecord:
     """The outages during which a write must succeed within `limit_s`.
 
     Attributes:
-        faults: The ids of the faults of the episodes that test this. Other outages count if they had no other fault.
+        faults: The ids of the faults of the episodes that test this. Only the loss of the majority interrupts those.
         declared: The system's `majority_serves`, or None if a stored run does not say.
     """
 
@@ -81,28 +81,30 @@ class MajorityServes:
     def check(self, evidence: Evidence) -> Verdict:
         reported = [stall for stall in self._stalls(evidence) if self._had_quorum(stall, evidence)]
         verdict = Findings(self.name, map(_anomaly_of, reported)).verdict({})
-        return replace(verdict, examined=sum(self._is_judged(outage, evidence) for outage in _outages(evidence)))
+        return replace(verdict, examined=len({part.fault.id for part in self._judged_parts(evidence)}))
 
     def _had_quorum(self, stall: _Outage, evidence: Evidence) -> bool:
         """Return whether the writes of a stall cannot have needed the nodes that were away."""
         is_planned_crash = stall.is_single_crash and stall.fault.id in self.record.faults
         return is_planned_crash or _has_asked_a_quorum(stall, evidence)
 
-    def _is_judged(self, outage: _Outage, evidence: Evidence) -> bool:
-        if 2 * len(outage.nodes) >= len(evidence.nodes):
-            return False
-        if outage.fault.id in self.record.faults:
-            return True
-        return outage.end_ns - outage.begin_ns >= self.record.limit_s * 1e9 and _is_only_fault(outage, evidence)
+    def _judged_parts(self, evidence: Evidence) -> Iterator[_Outage]:
+        """Yield the parts of each outage of a minority in which no other fault can explain an error."""
+        for outage in _outages(evidence):
+            if 2 * len(outage.nodes) >= len(evidence.nodes):
+                continue
+            if outage.fault.id in self.record.faults:
+                yield from _between(outage, _losses_of_majority(outage, evidence))
+                continue
+            parts = _between(outage, _other_faults(outage, evidence))
+            yield from (part for part in parts if part.end_ns - part.begin_ns >= self.record.limit_s * 1e9)
 
     def _stalls(self, evidence: Evidence) -> Iterator[_Outage]:
-        """Yield the rest of each outage after its last acknowledged write, if that is too long."""
+        """Yield the rest of each judged part after its last acknowledged write, if that is too long."""
         limit_ns = self.record.limit_s * 1e9
-        for outage in _outages(evidence):
-            if not self._is_judged(outage, evidence):
-                continue
+        for outage in self._judged_parts(evidence):
             acknowledged = [write.time_ns for write in _writes_during(outage, evidence) if write.type is OpType.OK]
-            rest = outage._replace(begin_ns=max([outage.begin_ns, *acknowledged, *_quorum_regained(outage, evidence)]))
+            rest = outage._replace(begin_ns=max([outage.begin_ns, *acknowledged]))
             running_ns = rest.end_ns - rest.begin_ns - stalled_ns(evidence, rest.begin_ns, rest.end_ns)
             elsewhere = [write for write in _writes_during(rest, evidence) if write.node not in rest.nodes]
             if running_ns < limit_ns or len(elsewhere) < WRITES_MIN:
@@ -111,12 +113,30 @@ class MajorityServes:
                 yield rest
 
 
-def _quorum_regained(outage: _Outage, evidence: Evidence) -> Iterator[int]:
-    """Yield the end of each part of an outage in which another outage left no majority."""
+def _between(outage: _Outage, interruptions: Iterable[tuple[int, int]]) -> Iterator[_Outage]:
+    """Yield the parts of an outage that lie outside these intervals."""
+    begin_ns = outage.begin_ns
+    for from_ns, until_ns in sorted([*interruptions, (outage.end_ns, outage.end_ns)]):
+        if begin_ns < from_ns <= outage.end_ns:
+            yield outage._replace(begin_ns=begin_ns, end_ns=from_ns)
+        begin_ns = max(begin_ns, until_ns)
+
+
+def _losses_of_majority(outage: _Outage, evidence: Evidence) -> Iterator[tuple[int, int]]:
+    """Yield the interval of each other outage that, together with this one, leaves no majority."""
     for other in _outages(evidence):
-        overlaps = other.begin_ns < outage.end_ns and outage.begin_ns < other.end_ns
-        if overlaps and 2 * len({*outage.nodes, *other.nodes}) >= len(evidence.nodes):
-            yield min(other.end_ns, outage.end_ns)
+        if 2 * len({*outage.nodes, *other.nodes}) >= len(evidence.nodes):
+            yield other.begin_ns, other.end_ns
+
+
+def _other_faults(outage: _Outage, evidence: Evidence) -> Iterator[tuple[int, int]]:
+    """Yield the interval of each other fault. An emptied node may not be able to vote even after its fault."""
+    healed_ns = {event.id: event.time_ns for event in evidence.faults if event.type == "heal"}
+    for event in evidence.faults:
+        if event.type == "inject" and event.has(Trait.ERASES_DATA):
+            yield event.time_ns, outage.end_ns
+        elif event.type == "inject" and event.id != outage.fault.id:
+            yield event.time_ns, healed_ns.get(event.id, outage.end_ns)
 
 
 def limit_for_outages(evidence: Evidence, limit_s: float, holds_s: float) -> float | None:
@@ -161,14 +181,6 @@ def _has_asked_a_quorum(stall: _Outage, evidence: Evidence) -> bool:
         return False
     asked = {write.node for write in _writes_during(stall, evidence)} - {None, *stall.nodes}
     return bool(asked)
-
-
-def _is_only_fault(outage: _Outage, evidence: Evidence) -> bool:
-    ended = {event.id for event in evidence.faults if event.type == "heal" and event.time_ns <= outage.begin_ns}
-    begun = [event for event in evidence.faults if event.type == "inject" and event.time_ns < outage.end_ns]
-    if any(event.has(Trait.ERASES_DATA) for event in begun):  # An emptied node may not be able to vote yet.
-        return False
-    return {event.id for event in begun} - ended == {outage.fault.id}
 
 
 def _outages(evidence: Evidence) -> Iterator[_Outage]:

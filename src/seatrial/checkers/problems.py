@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final
 
 import msgspec
 
 from seatrial.checkers.answers.sequences import FailedObject
-from seatrial.checkers.base import Validity
 
 PROCESS_CRASHED: Final = "process-crashed"
 THREAD_DIED: Final = "thread-died"
@@ -21,14 +19,8 @@ ADD_MEMBER_FAILED: Final = "add-member-failed"
 UNDECLARED_HABIT: Final = "undeclared-habit"
 READ_NEEDS_WRITE: Final = "read-needs-write"
 EXIT_WHILE_JOINING: Final = "exit-while-joining"
-# These never fail a run.
+# These never fail a run. Every other problem makes it INVALID, in every command.
 ONLY_WARNINGS: Final = frozenset({UNDECLARED_HABIT, READ_NEEDS_WRITE, EXIT_WHILE_JOINING})
-# Every problem fails a search. Every problem but these also makes a single run or a test INVALID.
-VALIDITY_OF_A_RUN: Final[Mapping[str, Validity]] = {
-    NO_RECOVERY: Validity.UNKNOWN,
-    THREAD_DIED: Validity.VALID,
-    STOP_HANGS: Validity.VALID,
-}
 # The keys of an anomaly's details that give `Problem.keys` and `Problem.objects`.
 EXCUSED: Final = "excused"  # the statistic that names the excuse for each kind of difference between answers
 FAILED_KEYS: Final = "failed_object_keys"

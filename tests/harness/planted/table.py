@@ -91,7 +91,7 @@ QUIET_FOLLOWER = Fault("kill", "follower", 2, "quiet-recovery")
 QUIET_FIRST = Fault("kill", (1,), 2, "quiet-recovery")
 UNREAD = "final reads of kv got no response"
 LOST = "lost-write|nonlinearizable"
-# A search reports these as findings. A run cannot tell them from a slow recovery, so it is UNKNOWN.
+# These accompany the anomaly no-recovery.
 NO_WRITES = "no node accepted a write|no write of kv.* was acknowledged"
 NODE_REFUSES = r"node \d accepted no write|no write of kv.* was acknowledged"
 NO_READS = f"a read .* no response|{UNREAD}"
@@ -100,13 +100,13 @@ OUTAGES = (NO_WRITES, NODE_REFUSES, NO_READS, NO_STATUS)
 
 ROWS = {
     "sound-raft": Row("Store", KILL_ALL, "VALID", ""),
-    "read-only-after-restart": Row("Store", KILL_FOLLOWER, "UNKNOWN", NO_WRITES),
-    "write-only-after-restart": Row("Store", KILL_FOLLOWER, "UNKNOWN", NO_READS),
-    "one-node-read-only-after-restart": Row("Store", KILL_FOLLOWER, "UNKNOWN", NODE_REFUSES),
-    "deaf-to-clients-after-restart": Row("Store", KILL_FOLLOWER, "UNKNOWN", NODE_REFUSES, UNREAD),
+    "read-only-after-restart": Row("Store", KILL_FOLLOWER, "INVALID", NO_WRITES),
+    "write-only-after-restart": Row("Store", KILL_FOLLOWER, "INVALID", NO_READS),
+    "one-node-read-only-after-restart": Row("Store", KILL_FOLLOWER, "INVALID", NODE_REFUSES),
+    "deaf-to-clients-after-restart": Row("Store", KILL_FOLLOWER, "INVALID", NODE_REFUSES, UNREAD),
     "deaf-to-peers-after-restart": Row("Store", KILL_FOLLOWER, "UNKNOWN", "replica-behind", UNREAD),
     "never-catches-up": Row("Store", KILL_FOLLOWER, "UNKNOWN", "replica-behind", "ended with the applied index 0"),
-    "stuck-without-status": Row("Store", KILL_FOLLOWER, "UNKNOWN", NO_STATUS, "did not respond"),
+    "stuck-without-status": Row("Store", KILL_FOLLOWER, "INVALID", NO_STATUS, "did not respond"),
     "catches-up-only-on-write": Row("Store", QUIET_FOLLOWER, "UNKNOWN", "replica-behind", "no consensus of all nodes"),
     "diverges-after-restart": Row("Store", KILL_FOLLOWER, "INVALID", "replica-divergence"),
     "unreplicated-shard": Row("Store", KILL_AT_REST, "INVALID", LOST),
@@ -127,12 +127,12 @@ ROWS = {
     "never-syncs": Row("Store", POWER_AT_REST, "INVALID", LOST),
     "compacts-without-sync": Row("Store", POWER_AT_REST._replace(load="idle"), "INVALID", LOST),
     "syncs-before-flush": Row("Store", POWER_AT_REST, "INVALID", LOST),
-    "read-only-after-partition": Row("Store", Fault("isolate", "leader", 5), "UNKNOWN", NODE_REFUSES),
+    "read-only-after-partition": Row("Store", Fault("isolate", "leader", 5), "INVALID", NODE_REFUSES),
     "sound-gossip": Row("Gossip", QUIET_FIRST, "VALID", ""),
     "never-resends": Row("Gossip", QUIET_FIRST, "INVALID", "diverged"),
     "never-resends-behind-a-balancer": Row("Gossip", QUIET_FIRST, "INVALID", "diverged"),
-    "read-only-shard": Row("Gossip", KILL_ALL, "UNKNOWN", NO_WRITES),
-    "one-node-refuses": Row("Gossip", KILL_FIRST, "UNKNOWN", NODE_REFUSES),
+    "read-only-shard": Row("Gossip", KILL_ALL, "INVALID", NO_WRITES),
+    "one-node-refuses": Row("Gossip", KILL_FIRST, "INVALID", NODE_REFUSES),
     "ignores-overwrites": Row("Gossip", KILL_ALL, "INVALID", "invisible-write"),
     "empty-reads": Row("Gossip", KILL_FIRST, "UNKNOWN", "could not parse the response"),
     "cold-start": Row("Gossip", KILL_ALL, "INVALID", "unavailable", UNREAD, unavailability_max_s=2),

@@ -149,9 +149,12 @@ class Cluster(NodeGroup):
     def excuse_exits(self, node: int, since: int) -> None:
         """Attribute the node's recent exits to a fault, so that they are not reported as crashes.
 
-        `since` is the value of `exits_of(node)` before the fault. All exits after that are affected.
+        `since` is the value of `exits_of(node)` before the fault. All exits after that are affected, except segfaults.
         """
-        self._excused |= {(f"node {node}", number) for number in range(since, self.exits_of(node))}
+        exits = [exited for exited in self.unexpected_exits if exited.node == node]
+        for number, exited in enumerate(exits[since:], since):
+            if not exited.is_segfault:
+                self._excused.add((exited.who, number))
 
     def excuse_exit(self, exited: NodeExited) -> None:
         """Attribute an exit from `unexpected_exits` to a fault, so that it is not reported as a crash."""

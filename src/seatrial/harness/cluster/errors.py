@@ -5,11 +5,31 @@ Invariant: these errors mean that the trial could not run as requested, never th
 
 from __future__ import annotations
 
+import errno
+import os
+import re
+import signal
 from collections.abc import Mapping
+from typing import Final
 
 from seatrial.errors import CannotRunHere as CannotRunHere
 from seatrial.errors import ClusterError as ClusterError
-from seatrial.harness.cluster.fatal_errors import cause_of_exit
+from seatrial.harness.cluster.fatal_errors import cause_of_exit, has_panicked
+
+LATE_EXIT_S: Final = 10.0  # PostgreSQL, for example, exits about 4 s after its disk was full.
+SEGFAULTS: Final = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL)
+SHELL_OFFSET: Final = 128  # A shell or a container's first process adds this to the signal that killed its child.
+# Go and the JVM catch these signals, print a report, and exit in another way.
+_REPORTED_SEGFAULT: Final = re.compile(
+    r"^(?:\[signal SIG(?:SEGV|BUS|ILL):|SIG(?:SEGV|BUS|ILL): |# +SIG(?:SEGV|BUS|ILL) \(0x)", re.MULTILINE
+)
+_INJECTED_ERRNOS: Final = ("EIO", "ENOSPC", "EDQUOT", "EFBIG", "EROFS", "EMFILE", "ENOMEM")
+# The errors that a fault of a disk or of a limit causes, as programs print them.
+INJECTED_ERROR: Final = re.compile(
+    "|".join(rf"\b{name}\b|{os.strerror(getattr(errno, name))}" for name in _INJECTED_ERRNOS)
+    + r"|I/O error|disk is full|out of memory|MemoryError|bad_alloc|memory allocation|can't start new thread",
+    re.IGNORECASE,
+)
 
 
 class AlreadyStarted(ClusterError):
@@ -63,6 +83,19 @@ class NodeExited(ClusterError):
         self.summary = ": ".join(filter(None, [f"{who} {self.how}", cause_of_exit(log_tail)]))
         tail = "\n".join(f"  | {line}" for line in log_tail.splitlines())
         super().__init__(f"{who} {self.how}; the end of its log:\n{tail or '  | (empty)'}")
+
+    @property
+    def is_segfault(self) -> bool:
+        """Whether the process died of SIGSEGV, SIGBUS or SIGILL. No fault excuses that."""
+        is_by_signal = -self.exit_status in SEGFAULTS or self.exit_status - SHELL_OFFSET in SEGFAULTS
+        return is_by_signal or bool(_REPORTED_SEGFAULT.search(self.log_tail))
+
+    @property
+    def may_follow_io_error(self) -> bool:
+        """Whether an injected error that is already over may explain the exit. A panic must name such an error."""
+        if self.is_segfault:
+            return False
+        return not has_panicked(self.exit_status, self.log_tail) or bool(INJECTED_ERROR.search(self.log_tail))
 
     def name_service(self, name: str) -> None:
         """Add the name of the node's service to the messages."""

@@ -191,6 +191,8 @@ async def _join_nodes(cluster: ProcessCluster) -> None:
     except NodeExited as exited:
         if exited.node not in cluster.nodes[1:] or election_s >= JOIN_S or not cluster.driver.tells_leader:
             raise
+        if any(one.is_segfault for one in cluster.unexpected_exits):  # No lack of a leader explains that.
+            raise
         await cluster.kill_all()
         cluster.unexpected_exits.clear()
         await cluster.unless_exited(_start_in_order(cluster, JOIN_S))

@@ -45,6 +45,7 @@ BEGIN_TIMEOUT_S = 300.0  # a fault may start several nodes in turn
 UNDO_TIMEOUT_S = 60.0  # longer than any wait within an undo
 MESSAGE_POLL_S = 0.02
 GIVE_UP_S = 0.25  # A node that exits this soon after a `may_exit` fault has ended is still excused.
+UNAFFECTED = "unaffected_nodes"  # In the evidence of a fault that took effect, the targets that never met it.
 
 # Bounds of settings, which plans and the control API enforce.
 CENTURY_MS = 100 * 365 * 86_400_000  # clocks count nanoseconds in 64 bits
@@ -69,6 +70,7 @@ class Effect:
         counted: Named counters, such as the number of dropped bytes. If all are zero, the fault had no effect.
         details: Further evidence.
         bit: Whether the fault took effect, or None if that cannot be known. By default, `counted` decides.
+        unaffected: The targets that never met the fault's error. It does not excuse their exits.
         has_taken_effect: A function that reads the evidence while the fault is active, if `counted` is not current.
     """
 
@@ -77,6 +79,7 @@ class Effect:
     details: dict[str, Any] = field(default_factory=dict)
     bit: bool | EllipsisType | None = ...
     has_taken_effect: Callable[[], Awaitable[bool]] | None = None
+    unaffected: Collection[int] = ()
     _filter: FilterFault | None = field(default=None, init=False, repr=False, compare=False)
 
 
@@ -180,7 +183,7 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     kills_only: ClassVar[bool] = False
     # True if `--faults all` excludes the fault, for example because it breaks a reasonable assumption.
     explicit_only: ClassVar[bool] = False
-    # True if a target may exit during the fault. It is then restarted, and the exit is not a crash.
+    # True if a target that meets the fault may exit. It is then restarted, and only a segfault is a crash.
     may_exit: ClassVar[bool] = False
     # The minimum and maximum duration of the fault. None lets the plan choose.
     duration_range_us: ClassVar[tuple[int, int] | None] = None
@@ -283,12 +286,12 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
                 injection.complete(effect)
             # The exits are still the fault's effect, unless the undo failed because a node did not start.
             if fault.may_exit and not isinstance(error, NodeExited):
-                await _start_who_gave_up(cluster, exits)
+                await _start_who_gave_up(cluster, _affected(exits, effect))
             raise _as_cluster_error(fault, error) from error
-        exited = await _start_who_gave_up(cluster, exits) if fault.may_exit else []
+        exited = await _start_who_gave_up(cluster, _affected(exits, effect)) if fault.may_exit else []
         injection.complete(effect)
         if fault.may_exit:
-            _attribute_exits(injection, cluster, exits, exited)
+            _attribute_exits(injection, cluster, _affected(exits, effect), exited)
         await _restart_for_recovery(fault, cluster, injection)
 
     async def reached(step: asyncio.Future[Any], what: str, seconds: float) -> None:
@@ -331,6 +334,11 @@ def _as_cluster_error(fault: Fault, error: Exception) -> Exception:
     return failed
 
 
+def _affected(exits: Mapping[int, int], effect: Effect | None) -> dict[int, int]:
+    """Return the entries of the targets that have met the fault."""
+    return {node: count for node, count in exits.items() if effect is None or node not in effect.unaffected}
+
+
 async def _start_who_gave_up(cluster: Cluster, exits: dict[int, int]) -> list[int]:
     """Restart and return the nodes that exited during the fault, and mark those exits as expected.
 
@@ -347,10 +355,12 @@ async def _start_who_gave_up(cluster: Cluster, exits: dict[int, int]) -> list[in
 
 
 def _attribute_exits(injection: Injection, cluster: Cluster, exits: dict[int, int], exited: list[int]) -> None:
-    """Record the targets that have exited. If the fault took effect, the others may still do so."""
+    """Record the targets that have exited. The others that have met the fault, which `exits` lists, may still do so."""
+    if injection.bit and (unaffected := [node for node in injection.targets if node not in exits]):
+        injection.evidence[UNAFFECTED] = unaffected
     if exited:
         injection.evidence["restarted_after_exit"] = exited
-    for node in injection.targets if injection.bit else ():
+    for node in exits if injection.bit else ():
         if cluster.exits_of(node) == exits[node]:
             cluster.allow_late_exit(node, injection.description)
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import Annotated, Any, ClassVar, Literal
@@ -46,7 +46,7 @@ class DiskFull(Fault):
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect(description=f"the disk of {node_names(nodes)} is full")
-        async with _on_each(cluster.machines.full_disk(node, effect.counted) for node in nodes):
+        async with _on_disks(effect, nodes, cluster.machines.full_disk):
             yield effect
         _require_calls(effect, "write")
 
@@ -88,7 +88,9 @@ class DiskError(Fault):
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect(description=f"the next {self.on} of {node_names(nodes)} fails")
-        async with _on_each(cluster.machines.failing_disk(node, self.on, effect.counted) for node in nodes):
+        async with _on_disks(
+            effect, nodes, lambda node, counted: cluster.machines.failing_disk(node, self.on, counted)
+        ):
             yield effect
         _require_calls(effect, self.on)
 
@@ -101,9 +103,28 @@ async def _on_each(contexts: Iterable[AbstractAsyncContextManager[object]]) -> A
         yield
 
 
+@asynccontextmanager
+async def _on_disks(
+    effect: Effect, nodes: Sequence[int], apply: Callable[[int, Counter[str]], AbstractAsyncContextManager[object]]
+) -> AsyncIterator[None]:
+    """Apply a disk fault to each node during the block. Afterwards, record which nodes never met it."""
+    counts: dict[int, Counter[str]] = {node: Counter() for node in nodes}
+    try:
+        async with _on_each(apply(node, counted) for node, counted in counts.items()):
+            yield
+    finally:
+        for counted in counts.values():
+            effect.counted.update(counted)
+    effect.unaffected = [node for node, counted in counts.items() if not _has_hit_a_call(counted)]
+
+
+def _has_hit_a_call(counted: Counter[str]) -> bool:
+    return any(count for name, count in counted.items() if name != "calls_unexamined")
+
+
 def _require_calls(effect: Effect, call: str | None) -> None:
     """Decide whether a disk fault took effect. `call` is the kind of call of which it would have hit the first."""
-    effect.bit = any(count for name, count in effect.counted.items() if name != "calls_unexamined")
+    effect.bit = _has_hit_a_call(effect.counted)
     if call is not None and not any(effect.counted.values()):
         _note_unused(effect, f"the targets made no {call} call on a file in their data directories")
 
@@ -137,8 +158,11 @@ class OnCalls(Fault):
         which += " or rename" if renames else ""
         effect = Effect(description=f"{which} of {node_names(nodes)} to {self.files} {does}")
         how |= {"files": self.files, "nth": self.nth, "times": self.times}
-        rules = (cluster.machines.hit_calls(node, kind, effect.counted, **how) for node in nodes for kind in kinds)
-        async with _on_each(rules):
+
+        def hit_calls(node: int, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
+            return _on_each(cluster.machines.hit_calls(node, kind, counted, **how) for kind in kinds)
+
+        async with _on_disks(effect, nodes, hit_calls):
             yield effect
         _require_calls(effect, self.on if (self.nth, self.files) == (1, "*") else None)
 
@@ -200,7 +224,7 @@ class ShortWrite(Fault):
         which = {0: "each write", 1: "the next write"}.get(self.times, f"each of the next {self.times} writes")
         effect = Effect(description=f"{which} of {node_names(nodes)} to {self.files} is cut short")
         cut_short = partial(cluster.machines.short_writes, files=self.files, times=self.times)
-        async with _on_each(cut_short(node, effect.counted) for node in nodes):
+        async with _on_disks(effect, nodes, cut_short):
             yield effect
         _require_calls(effect, "write" if self.files == "*" else None)
 

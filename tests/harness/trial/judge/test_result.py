@@ -89,14 +89,15 @@ def test_a_problem_has_the_time_of_the_write_that_it_cites(ops, written_ns):
     ],
 )
 def test_an_outage_or_a_dead_thread_is_a_problem_unless_something_explains_it(observed, standstills, exits, expected):
-    assert names_in(judge(RunRecord(replace(EVIDENCE, standstills=standstills), exits, observed), Checks())) == expected
+    result = judge(RunRecord(replace(EVIDENCE, standstills=standstills), exits, observed), Checks())
+    assert (names_in(result), result.validity is Validity.INVALID) == (expected, bool(expected))
 
 
-def test_a_run_names_a_dead_thread_and_keeps_its_validity():
+def test_a_run_fails_with_a_dead_thread():
     result = judge(RunRecord(EVIDENCE, [], Observations(dead_threads=[DEATH])), Checks())
     summary = RunSummary.of(decided(result, EVIDENCE))
-    assert (summary.validity, summary.problems) == ("VALID", (DEATH,))
-    assert any(part.text.startswith("a thread died (in apply)") for part in synopsis(summary))
+    assert (summary.validity, summary.problems) == ("INVALID", (DEATH,))
+    assert any("a thread died" in part.text for part in synopsis(summary))
 
 
 def test_each_doubt_has_its_kind_and_an_omission_survives_them():

@@ -23,7 +23,7 @@ from seatrial.harness.cluster.cluster import STATUS_TIMEOUT_S, Cluster, LinkCont
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.driver_calls import ask, statuses_of
-from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.errors import LATE_EXIT_S, CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.link_filters import filtered_on_links, rules_of
 from seatrial.harness.cluster.links import Links, Message
 from seatrial.harness.cluster.message_filters import FilterFault, NodeFilters, filtered
@@ -45,8 +45,6 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import Assertion
 from seatrial.lifetimes import cancellation
 from seatrial.text.terminal import without_colors
-
-LATE_EXIT_S = 10.0  # PostgreSQL, for example, exits about 4 s after its disk was full.
 
 COMMAND_S_MAX = 8.0  # for a command that gives a status
 COMMAND_POLL_S = 0.1  # between the queries of a wait, if each starts a process
@@ -212,11 +210,13 @@ class ProcessCluster(Nodes, Cluster):
     def _note_crash_while_stopping(self, report: ExitReport, process: NodeTree, log: str, sent: signal.Signals) -> None:
         """Add to `unexpected_exits` if the node died of a fatal signal, a panic or a programming error."""
         status = status_of_crash(process.statuses_after_end, log, sent)
-        excused_until, _ = self._grace.get((report.node, report.incarnation), (0.0, ""))
-        if status is None or asyncio.get_running_loop().time() < excused_until:
+        if status is None:
             return
         how = f"{NodeExited.describe_status(status)} while it was stopping"
         exited = NodeExited(process.name, status, crash_log_of(log.encode(errors="backslashreplace")), how=how)
+        excused_until, _ = self._grace.get((report.node, report.incarnation), (0.0, ""))
+        if asyncio.get_running_loop().time() < excused_until and exited.may_follow_io_error:
+            return
         exited.incarnation, exited.stopping = report.incarnation, True
         exited.cause = self._harness_cause(report.node, exited, process)
         self.unexpected_exits.append(exited)
@@ -337,7 +337,7 @@ class ProcessCluster(Nodes, Cluster):
         until, fault = self._grace.pop((node, exited.incarnation), (0.0, ""))
         if self.may_exit[node] or self._closing:
             return
-        if asyncio.get_running_loop().time() < until:
+        if asyncio.get_running_loop().time() < until and exited.may_follow_io_error:
             exited.fault = fault
         elif self.on_harm_by_tracking and self.was_harmed_by_tracking(exited):
             exited.fault = "power-failure"  # The tracking is a part of that fault.

@@ -284,11 +284,9 @@ def _reasons(summary: RunSummary) -> list[tuple[str, str]]:
         explanation = summary.ranked_explanations[0]
         is_about_first = first in (None, explanation.anomaly)
         reasons.append(("Why" if is_about_first else f"Why ({explanation.anomaly})", explanation.sentence))
+    outages = [problem for problem in summary.problems if problem.signature.anomaly == NO_RECOVERY]
+    reasons += [("Stuck", threads) for outage in outages if outage.signature.place for threads in outage.threads[:1]]
     if summary.validity == "UNKNOWN":
-        outages = [problem for problem in summary.problems if problem.signature.anomaly == NO_RECOVERY]
-        reasons += [
-            ("Stuck", threads) for outage in outages if outage.signature.place for threads in outage.threads[:1]
-        ]
         reasons += [("Outage", outage.message) for outage in outages]
     return reasons
 

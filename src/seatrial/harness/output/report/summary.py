@@ -14,7 +14,7 @@ import msgspec
 
 from seatrial.checkers import verdict_text
 from seatrial.checkers.counts import Count, describe_counts
-from seatrial.checkers.problems import STOP_HANGS, THREAD_DIED, Doubt, DoubtKind, Harm, Omission, Problem, Signature
+from seatrial.checkers.problems import Doubt, DoubtKind, Harm, Omission, Problem, Signature
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.output.report.life import Fact, Life
 from seatrial.history import ENCLOSING, Json
@@ -388,16 +388,13 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
         return remedy_for(self.doubts)
 
     @property
-    def dead_threads(self) -> list[str]:
-        """A sentence for each kind of thread that died or stop that hung, which fails only a search."""
-        deaths = [problem for problem in self.problems if problem.signature.anomaly in (THREAD_DIED, STOP_HANGS)]
-        advice = "`seatrial search` fails on this, so fix it or see `seatrial docs {}`"
-        return [f"{death.describe()}; {advice.format(death.signature.anomaly)}" for death in deaths]
+    def unfailed_problems(self) -> list[Problem]:
+        """What went wrong without failing the run. Only a stored verdict can be VALID and have `problems`."""
+        return [*(self.problems if self.validity == "VALID" else ()), *self.edition_warnings]
 
     @property
     def warnings(self) -> list[str]:
-        """A sentence for each thing that went wrong without failing the run."""
-        return [*self.dead_threads, *(warning.describe() for warning in self.edition_warnings)]
+        return [problem.describe() for problem in self.unfailed_problems]
 
     @property
     def tested(self) -> str:

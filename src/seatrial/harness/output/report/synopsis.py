@@ -117,6 +117,7 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
     found = summary.anomalies if summary.validity == "INVALID" else ()
     parts = [part for pair in (found if verbose else found[:1]) for part in _example(*pair)]
     undecided = [one for one in summary.checkers if one.validity == "UNKNOWN" and one.reason]
+    stuck = [Paragraph("stuck", text, "bold") for problem in summary.problems for text in problem.threads]
     if summary.validity == "UNKNOWN" and undecided:
         undecided.sort(key=lambda one: one.checker != CONDITIONS)  # An incomplete run explains the other reasons.
         reasons = dict.fromkeys(one.brief_reason for one in undecided)
@@ -125,7 +126,7 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
             Paragraph("outage", one.message, keep=4) for one in summary.problems if one.signature.anomaly == NO_RECOVERY
         ]
         why += _complaint(summary)
-        why += [Paragraph("stuck", text, "bold") for problem in summary.problems for text in problem.threads]
+        why += stuck
         why += _rounds(summary)
         why += [Paragraph("remedy", summary.remedy)] if summary.remedy else []
         return [*(Paragraph("", reason) for reason in reasons), *why, Paragraph("", "This is not a pass.")]
@@ -134,7 +135,7 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
     if summary.anomaly_count > 1:
         counts = ", ".join(f"{count:,} {name}" for name, count in _anomaly_counts(summary).most_common())
         parts.append(Paragraph("", f"In all: {counts}." + ("" if verbose else " --verbose shows more."), keep=2))
-    parts += _causes(summary, found[0][1].name, verbose)
+    parts += [*_causes(summary, found[0][1].name, verbose), *stuck]
     parts += _rounds(summary)
     for statement in summary.documented:
         names = [name for name in statement.anomalies if any(one.name == name for _, one in found)]

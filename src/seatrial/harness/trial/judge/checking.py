@@ -6,7 +6,7 @@ Invariant: a failure that the host caused, such as a full disk or an external si
 from __future__ import annotations
 
 import signal
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -52,7 +52,7 @@ from seatrial.harness.trial.judge.cross_check import (
     without_outages,
 )
 from seatrial.harness.trial.judge.dead_threads import reportable_deaths
-from seatrial.harness.trial.judge.departures import ENGINE, review
+from seatrial.harness.trial.judge.departures import review
 from seatrial.harness.trial.judge.established import account_of_maintenance, established_by
 from seatrial.harness.trial.judge.io_errors import with_advice_on_io_errors
 from seatrial.harness.trial.judge.large_values import (
@@ -63,7 +63,13 @@ from seatrial.harness.trial.judge.large_values import (
 from seatrial.harness.trial.judge.non_members import with_failed_additions
 from seatrial.harness.trial.judge.outage import describe_outage
 from seatrial.harness.trial.judge.participation import account_of_nodes
-from seatrial.harness.trial.judge.result import Result, identity_of_crash, signature_of
+from seatrial.harness.trial.judge.result import (
+    Result,
+    defects_of,
+    identity_of_crash,
+    signature_of,
+    verdicts_of_problems,
+)
 from seatrial.harness.trial.judge.rounds import account_of_rounds, unreported_stops
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, StatusTraits
 from seatrial.harness.trial.judge.spins import without_idle_spins
@@ -137,6 +143,12 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     verdicts = [*history_verdicts, *cluster_verdicts, *_verdicts_of_observations(record, large_values)]
     verdicts, spin_checkers = without_idle_spins(verdicts, record)
     verdicts += [check(checker).verdict for checker in spin_checkers]
+    stops = _stops_of(record)
+    assessment = _assess(record, stops, _unproven_stores(checks.history, history_verdicts))
+    stuck = stuck_stops(evidence, stops_promptly=observed.stops_promptly)
+    verdicts += verdicts_of_problems("threads", _deaths(record, verdicts))
+    verdicts += verdicts_of_problems("stops", stuck.problems)
+    verdicts += verdicts_of_problems("outage", _outage(record, assessment.doubts if assessment else ()))
     verdicts = discount_harness_outages(verdicts, evidence)
     verdicts = with_advice_on_io_errors(verdicts, evidence.faults)
     if observed.claims is not None and observed.claims.disclaimed:
@@ -144,8 +156,6 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     verdicts = with_failed_additions(verdicts, evidence)
     if observed.wait is not None:  # An anomaly that a longer wait for convergence might have avoided states the wait.
         verdicts = [with_wait_named(verdict, observed.wait.seconds, observed.wait.advice) for verdict in verdicts]
-    stops = _stops_of(record)
-    assessment = _assess(record, stops, _unproven_stores(checks.history, history_verdicts))
     if assessment is not None and (observed.claims is not None or assessment.doubts):
         verdicts.append(assessment.verdict)
     if observed.host_warning and merge(verdicts) is Validity.UNKNOWN:
@@ -155,8 +165,9 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     result = with_causes(result, stops, [verdict.checker for verdict in history_verdicts])
     if any(stop.kind is StopKind.OUTAGE_CUT_SHORT for stop in stops):  # The problem stays, for a search to recognize.
         result = replace(result, verdicts=without_outages(result.verdicts, NOT_WAITED_OUT))
+    omissions = [*result.not_tested, *dict.fromkeys([*stuck.omissions, *observed.omissions]), *skipped]
     with paused_gc():
-        accounts: list[Count | Omission] = [*result.not_tested, *skipped, *established_by(evidence)]
+        accounts: list[Count | Omission] = [*omissions, *established_by(evidence)]
     accounts += counts_of_large_values(large_values, evidence, observed.claims.whole_reads if observed.claims else ())
     accounts += account_of_maintenance(evidence.faults)
     for call in observed.environment.departures.with_fallback:
@@ -207,40 +218,30 @@ def _checkers_of(claims: Claims | None) -> Iterator[ClusterChecker]:
 
 
 def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, record: RunRecord) -> Result:
-    """Add the problems that no checker reports, and replace the verdict on the conditions by its separate doubts."""
+    """Add the warnings, and replace the verdict on the conditions by its separate doubts."""
     result = Result.of(verdicts, record.evidence.history)
-    problems, doubts = result.problems, list(result.doubts)
+    doubts = list(result.doubts)
     if assessment is not None and assessment.doubts:
         doubts.remove(Doubt(DoubtKind.UNDECIDED, assessment.verdict.reason, ASSUMPTIONS))
         doubts = [*assessment.doubts, *doubts]
-    departures = record.observed.environment.departures
-    stops = stuck_stops(record.evidence, stops_promptly=record.observed.stops_promptly)
-    omissions = dict.fromkeys([*stops.omissions, *record.observed.omissions])
-    deaths = reportable_deaths(
-        _separate_deaths(record, problems.values()),
-        record.evidence.faults,
-        may_die_at_eof=record.observed.threads_die_at_eof,
-    )
-    for problem in (*deaths, *stops.problems, *_outage(record, doubts)):
-        if departures.refused:
-            doubts.append(Doubt(DoubtKind.HOST, f"{problem.message}, but {departures.describe()}", ENGINE))
-        else:
-            problems.setdefault(problem.signature, problem)
     warnings: dict[Signature, Problem] = {}
     for warning in record.observed.warnings:
         warnings.setdefault(warning.signature, warning)
-    not_tested = [*(assessment.not_tested if assessment else ()), *omissions]
-    return Result(verdicts, problems, doubts, not_tested, [*warnings.values()])
+    not_tested = assessment.not_tested if assessment else ()
+    return replace(result, doubts=doubts, not_tested=not_tested, warnings=[*warnings.values()])
 
 
-def _separate_deaths(record: RunRecord, problems: Collection[Problem]) -> Iterator[Problem]:
-    """Yield the dead threads, except those whose error is also that of their process's crash."""
-    crashes = [problem for problem in problems if problem.signature.anomaly == PROCESS_CRASHED]
-    errors_of_crashes = [crash.signature.error for crash in crashes]
-    locations = {crash.location for crash in crashes} - {""}
-    for death in record.observed.dead_threads:
-        if death.location not in locations and not any(death.signature.error in error for error in errors_of_crashes):
-            yield death
+def _deaths(record: RunRecord, verdicts: Sequence[Verdict]) -> list[Problem]:
+    """Return the dead threads, except those whose error is also that of their process's crash."""
+    crashes = [anomaly for anomaly in defects_of(verdicts) if anomaly.name == PROCESS_CRASHED]
+    errors = [signature_of(crash).error for crash in crashes]
+    locations = {crash.detail.get("location") for crash in crashes} - {""}
+    separate = [
+        death
+        for death in record.observed.dead_threads
+        if death.location not in locations and not any(death.signature.error in error for error in errors)
+    ]
+    return reportable_deaths(separate, record.evidence.faults, may_die_at_eof=record.observed.threads_die_at_eof)
 
 
 def _outage(record: RunRecord, doubts: Sequence[Doubt]) -> Iterator[Problem]:

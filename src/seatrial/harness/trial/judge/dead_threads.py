@@ -1,11 +1,13 @@
 """Finds the threads that died of an uncaught exception or panic while their process lived on, in the nodes' logs.
 
-Invariant: a thread that died of an I/O or connection error is not reported, because faults cause such errors.
-Nor is one that was shown to end in this way whenever a client hangs up (`live/hang_ups`).
+Invariant: a thread that died of a connection's error is not reported, because faults and clients close connections at
+any time. Nor is one that was shown to end whenever a client hangs up (`live/hang_ups`). An error of a file or of the
+memory is excused only on a node that has met a fault which causes such errors.
 """
 
 from __future__ import annotations
 
+import math
 import re
 from bisect import bisect_right
 from collections import Counter
@@ -19,10 +21,11 @@ from seatrial.checkers.assumed import with_advice
 from seatrial.checkers.problems import THREAD_DIED, Omission, OmissionKind, Problem, Signature
 from seatrial.fault_traits import Trait
 from seatrial.frames import Frame
-from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.errors import INJECTED_ERROR, LATE_EXIT_S, NodeExited
 from seatrial.harness.cluster.logs import LINE_MAX
 from seatrial.harness.cluster.stack_traces import PROGRAMMING_ERROR, error_template
 from seatrial.harness.cluster.traces.trace import error_of_signature
+from seatrial.harness.faults.base import UNAFFECTED
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.output.explain.timing import RECORDING_NS
 from seatrial.harness.output.report.incident import LogSize
@@ -38,13 +41,15 @@ _IO_ERROR: Final = re.compile(
     r"(?:OS|IO|EOF|SSL|URL|Socket|Channel|Connect(?:ion)?|Timeout|Bind|UnknownHost|NoRouteToHost|FileSystem)\w*"
     r"(?:Error|Exception)|\[Errno -?\d+\]|\bOs \{ code: |\(os error \d+\)|\bIo(?:Error)?\(|UnexpectedEof|WriteZero"
     r"|BrokenPipe|TimedOut|\bElapsed\b|RemoteDisconnected|IncompleteRead|IncompleteMessage|BadStatusLine"
-    r"|(?i:connection ?(?:was |is )?(?:reset|refused|closed|aborted|lost)|broken pipe|timed out|no space left)"
+    r"|(?i:connection ?(?:was |is )?(?:reset|refused|closed|aborted|lost)|broken pipe|timed out)"
     # A parser has reached the end of a message that a closed connection cut short.
     r"|(?i:\beof\b|unexpected end of)|Expecting value: line 1 column 1 |unpack(?:_from)? requires a buffer"
     # The other end of a channel has closed, as it does when a program stops.
     r"|\b(?:Recv|Send|Cancelled)Error\b|\bDisconnected\b|Interrupted\w*Exception|RejectedExecutionException"
-    # A fault limits the memory.
-    r"|MemoryError\b|can't start new thread"
+)
+# No connection causes these errors, although they have the types of I/O errors.
+_FILE_ERROR: Final = re.compile(
+    r"No such file or directory|Permission denied|File exists|(?:Is|Not) a directory|Directory not empty"
 )
 
 
@@ -198,7 +203,12 @@ def _problem(death: Death, node: int, time_ns: int | None) -> Problem:
 def _is_due_to_fault(death: Death, problem: Problem, faults: Sequence[FaultEvent]) -> bool:
     if PROGRAMMING_ERROR.match(death.errors[0]):
         return False
-    return bool(_IO_ERROR.search("\n".join(death.errors))) or _may_give_up(problem.node, problem.time_ns, faults)
+    errors = "\n".join(death.errors)
+    if INJECTED_ERROR.search(errors) or _FILE_ERROR.search(errors):
+        return _has_met_error(problem, faults, within_ns=LATE_EXIT_S * 1e9)
+    if _IO_ERROR.search(errors):
+        return True
+    return problem.time_ns is not None and _has_met_error(problem, faults, within_ns=SAMPLING_NS)
 
 
 def _may_have_exited(problem: Problem, faults: Sequence[FaultEvent], exits: Sequence[NodeExited]) -> bool:
@@ -218,14 +228,20 @@ def _allows_exit(event: FaultEvent) -> bool:
     return event.fault in FAULTS and FAULTS[event.fault].may_exit
 
 
-def _may_give_up(node: int | None, time_ns: int | None, faults: Sequence[FaultEvent]) -> bool:
-    """Return whether the node was under a fault, such as a disk error, to which it may respond by exiting."""
-    if time_ns is None:
-        return False
-    healed_ns = {event.id: event.time_ns for event in faults if event.type == "heal"}
-    injections = (event for event in faults if event.type == "inject" and node in event.targets)
-    for event in injections:
-        if _allows_exit(event) and event.time_ns <= time_ns <= healed_ns.get(event.id, time_ns) + SAMPLING_NS:
+def _has_met_error(death: Problem, faults: Sequence[FaultEvent], *, within_ns: float) -> bool:
+    """Return whether the node has met a fault that allows an exit, and that ended at most `within_ns` before a death.
+
+    A death without a time may have followed any fault.
+    """
+    heals = {event.id: event for event in faults if event.type == "heal"}
+    for event in faults:
+        if event.type != "inject" or death.node not in event.targets or not _allows_exit(event):
+            continue
+        heal = heals.get(event.id)
+        if heal and (heal.bit is False or death.node in (heal.evidence or {}).get(UNAFFECTED, ())):
+            continue
+        end_ns = heal.time_ns + within_ns if heal else math.inf
+        if death.time_ns is None or event.time_ns <= death.time_ns <= end_ns:
             return True
     return False
 

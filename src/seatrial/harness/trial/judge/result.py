@@ -33,6 +33,7 @@ from seatrial.text.terminal import without_colors
 
 # A process that dies of one of these has printed no message about it.
 SILENT_SIGNALS: Final = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGTRAP)
+THREADS: Final = "waiting_threads"  # the key of an anomaly's details that gives `Problem.threads`
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +41,7 @@ class Result:
     """The verdict of each check of a run, and what they mean.
 
     Attributes:
-        problems: Everything that went wrong, by signature, including what leaves a single run's validity unaffected.
+        problems: The anomalies of the INVALID verdicts, by signature.
         doubts: The reasons why the run is not a pass, even if it has no problem.
         not_tested: The things that it was not able or not allowed to test.
         warnings: Observations that fail nothing.
@@ -145,15 +146,27 @@ def problem_of(anomaly: Anomaly, history: History) -> Problem:
         node=_integer(anomaly.node),
         time_ns=_integer(anomaly.time_ns),
         written_ns=_integer(detail.get("first_ns", max(writes_ns, default=None))),
+        threads=tuple(map(str, detail.get(THREADS, ()))),
         is_stale_read=RETURNED_LATER in detail,
     )
 
 
+def verdicts_of_problems(checker: str, problems: Iterable[Problem]) -> list[Verdict]:
+    """Return one INVALID verdict with these problems as its anomalies, or no verdict if there are none."""
+    anomalies = tuple(map(_anomaly_of, problems))
+    return [Verdict(checker=checker, validity=Validity.INVALID, anomalies=anomalies)] if anomalies else []
+
+
 def _anomaly_of(problem: Problem) -> Anomaly:
-    """Return a problem that no checker has reported, such as a dead thread, as an anomaly."""
     signature = problem.signature
-    detail = {"error": signature.error, "place": signature.place}
-    return Anomaly(name=signature.anomaly, message=problem.message, time_ns=problem.time_ns, detail=detail)
+    detail = {"error": signature.error, "place": signature.place, "location": problem.location}
+    return Anomaly(
+        name=signature.anomaly,
+        message=problem.message,
+        node=problem.node,
+        time_ns=problem.time_ns,
+        detail={key: value for key, value in (*detail.items(), (THREADS, problem.threads)) if value},
+    )
 
 
 def identity_of_crash(crash: NodeExited, site: CrashSite | None = None) -> dict[str, Json]:

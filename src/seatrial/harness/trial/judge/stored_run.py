@@ -40,6 +40,7 @@ from seatrial.inputs import plugins
 ALLOW_CODE: Final = "pass --allow-code if you trust this run directory"
 UNFINISHED: Final = "it needs the whole history, and the run did not finish"
 RECORDED: Final = "copied from the stored verdict"
+CONDITIONS: Final = (DoubtKind.CONDITION, DoubtKind.FAULT_WITHOUT_EFFECT)
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,9 +103,12 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
 def _change_of_rules(recorded: RunSummary, result: Result) -> dict[str, Json]:
     """Return the keys that show both verdicts, if today's rules reject something that the run's own rules did not."""
     today = result.validity.name
-    warned = {warning.signature.anomaly for warning in recorded.edition_warnings}
+    warned = {warning.signature.anomaly for warning in recorded.unfailed_problems}
     warned -= {warning.signature.anomaly for warning in result.warnings}
-    if today == recorded.validity or not (warned or result.validity is Validity.INVALID):
+    # A check that is undecided because the user's code was not loaded is no change of the rules.
+    misses_a_condition = any(doubt.kind in CONDITIONS for doubt in result.doubts)
+    is_rejected = result.validity is Validity.INVALID or (misses_a_condition and recorded.validity == "VALID")
+    if today == recorded.validity or not (warned or is_rejected):
         return {}
     then = f"{recorded.validity}, with a warning of {', '.join(sorted(warned))}" if warned else recorded.validity
     sentence = f"the rules have changed since this run: its stored verdict is {then}; by today's rules it is {today}"

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from seatrial.checkers.base import Evidence
+from seatrial.checkers.majority import MajorityRecord, limit_for_outages, limit_of
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.output.log_lines import read_logs
 from seatrial.harness.output.rundir import RunDirectory
@@ -13,6 +15,17 @@ from seatrial.harness.trial.judge.outage import outage_logs
 from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, store_crashes
 from seatrial.harness.trial.judge.sanitizers import with_sanitizers
+
+
+def majority_record(driver: Driver, evidence: Evidence, timeout_s: float, holds_s: float = 0) -> MajorityRecord | None:
+    """Return the record for a run without the episode `minority`, or None if no outage lasted long enough to judge.
+
+    Args:
+        timeout_s: The time that a healed cluster gets to recover.
+        holds_s: The time for which threads may still be held once writes stall.
+    """
+    limit_s = limit_for_outages(evidence, limit_of(timeout_s, driver.failover_time), holds_s)
+    return None if limit_s is None else MajorityRecord(limit_s=limit_s)
 
 
 def with_declarations(observed: Observations, driver: Driver) -> Observations:

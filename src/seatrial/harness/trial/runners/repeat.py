@@ -333,7 +333,7 @@ def _run_here(root: Path, keep_going: bool, job: Job) -> Finished:
     footprint, prepared_s = Footprint(), preparations.spent_s
     summary = _result_of(job, run, keep_going, footprint)
     examination = None if job.examine is None else job.examine(run, summary)
-    has_passed = summary.validity == "VALID" and not summary.problems
+    has_passed = summary.validity == "VALID"
     is_wanted = job.keeps is not None and job.keeps(examination)
     if has_passed and not is_wanted:
         shutil.rmtree(run.root)

@@ -14,7 +14,6 @@ from functools import partial
 from typing import Protocol
 
 from seatrial.checkers.base import Evidence
-from seatrial.checkers.majority import MajorityRecord, limit_for_outages, limit_of
 from seatrial.checkers.problems import EXIT_WHILE_JOINING, Problem, Signature
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.stops import Stop, StopKind
@@ -57,7 +56,7 @@ from seatrial.harness.trial.live import loop_watchdog
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.crash_watch import CrashWatch
 from seatrial.harness.trial.live.hang_ups import try_hang_ups
-from seatrial.harness.trial.live.live_record import judge_live, with_declarations
+from seatrial.harness.trial.live.live_record import judge_live, majority_record, with_declarations
 from seatrial.harness.trial.live.log_sizes import sampling_logs
 from seatrial.harness.trial.live.online_check import checked_online
 from seatrial.harness.trial.live.participation import ParticipationWatch
@@ -90,7 +89,7 @@ def run_trial(prepared: Prepared, run: RunDirectory, *, console: Console, keep_g
     # Check outside the event loop, where an interrupt would have to wait for the last checker.
     console.phase("checking")
     verdict = conclude(prepared, run, collected, cluster, started)
-    if verdict["validity"] != "VALID" or verdict.get("problems"):
+    if verdict["validity"] != "VALID":
         with writing(run.programs):
             store_digests(run, cluster.driver.program_path)
     return verdict
@@ -260,7 +259,8 @@ def conclude(
     # These end the faults, also in a plan of episodes that outlasts the trial's duration by design.
     ended_early |= bool(collected.stops_of(StopKind.MEMBER_NOT_ADDED, StopKind.OUTAGE_CUT_SHORT))
     claims = claims_of(trial, ended_early=ended_early, observed=collected.observed)
-    claims = replace(claims, majority=claims.majority or _majority_record(prepared, evidence, collected.holds_s))
+    timeout_s = convergence_timeout(trial, driver)
+    majority = claims.majority or majority_record(driver, evidence, timeout_s, collected.holds_s)
     observed = Observations(
         omissions=[
             *omitted_deletions(prepared.workloads, trial, driver, evidence.history),
@@ -271,13 +271,14 @@ def conclude(
         statuses=StatusTraits.of(driver),
         claims=replace(
             claims,
+            majority=majority,
             omitted=_omitted(prepared, collected.faults),
             plan=() if ended_early else _written_plan(prepared, collected),
             disclaimed=_disclaimed(prepared, collected.faults),
         ),
         stops=collected.stops,
         rounds=collected.rounds,
-        wait=_wait_of(convergence_timeout(trial, driver), evidence),
+        wait=_wait_of(timeout_s, evidence),
         environment=environment or EnvironmentRecord(),
         warnings=[
             *_exits_while_joining(run),
@@ -345,14 +346,6 @@ def _evidence(run: RunDirectory, collected: Collected, cluster: Tested) -> Evide
         duration_ns=collected.faults_ns,
         assertions=cluster.assertions(),
     )
-
-
-def _majority_record(prepared: Prepared, evidence: Evidence, holds_s: float) -> MajorityRecord | None:
-    """Return the record for a run without the episode `minority`, or None if no outage lasted long enough to judge."""
-    driver = prepared.driver
-    without_holds_s = limit_of(convergence_timeout(prepared.trial, driver), driver.failover_time)
-    limit_s = limit_for_outages(evidence, without_holds_s, holds_s)
-    return None if limit_s is None else MajorityRecord(limit_s=limit_s)
 
 
 def _written_plan(prepared: Prepared, collected: Collected) -> list[PlanPart]:

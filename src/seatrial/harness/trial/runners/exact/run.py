@@ -348,7 +348,7 @@ def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[s
 
 
 def _has_passed(verdict: dict[str, Json]) -> bool:
-    return verdict.get("validity") == "VALID" and not verdict.get("problems")
+    return verdict.get("validity") == "VALID"
 
 
 def _postpone(run: RunDirectory, execution: Execution, capture: Path | None) -> None:
