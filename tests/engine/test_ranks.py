@@ -33,7 +33,7 @@ def assert_repeats(command, schedule, outcome):
     assert (again.digest, again.holds) == (outcome.digest, outcome.holds)
 
 
-@pytest.mark.parametrize(("case", "count"), [("early_signal", 2), ("late_round", 7), ("page", 16)])
+@pytest.mark.parametrize(("case", "count"), [("early_signal", 2), ("late_round", 11), ("page", 16)])
 def test_a_race_is_found_in_a_few_schedules_and_its_fix_passes(racy, sound, case, count):
     for seed in (1, 2, 3):
         command = command_of(racy, case)

@@ -164,7 +164,7 @@ def test_one_test_reaches_the_longest_delay_at_once_and_never_exceeds_it():
 
     totals = totals_ms(max_delay_ns=MAX_DELAY_NS)
     assert (totals.index(100), max(totals), totals.count(0) > 26) == (9, 100, True)  # The program runs whole once.
-    assert {1, 5, 20} <= set(totals)
+    assert {1, 4, 15, 50} <= set(totals)
     assert set(totals_ms()) == {0}
 
 

@@ -111,9 +111,10 @@ def test_every_doubt_has_a_sentence_and_a_native_failure_is_claimed_only_if_it_w
         (replace(CONSTANT, with_neighbours=NOT_RUN[Obstacle.NOT_REACHED]), Cause.NEIGHBOURS_DID_NOT_REACH_IT),
         (ONLY_ALONE, Standing.ONLY_ALONE),
         (DELAYED, Standing.COUNTS),
-        (replace(RACE, is_of_subtest=True), Standing.COUNTS),
-        (replace(CONSTANT, is_of_subtest=True), Standing.ONLY_ALONE),
-        (replace(RACE, is_of_subtest=True, without_holds=NOT_YET_RUN), Cause.ENGINE_NOT_RULED_OUT),
+        (replace(RACE, in_whole_test=Seen.FAILED_ALIKE), Standing.COUNTS),
+        (replace(RACE, in_whole_test=Seen.PASSED), Standing.ONLY_ALONE),
+        (replace(RACE, in_whole_test=Seen.NOT_RUN), Cause.WHOLE_TEST_NOT_TRIED),
+        (replace(RACE, in_whole_test=Seen.FAILED_ALIKE, without_holds=NOT_YET_RUN), Cause.ENGINE_NOT_RULED_OUT),
     ],
 )
 def test_the_standing_of_a_failure_of_one_test(failure, expected):
@@ -122,7 +123,7 @@ def test_the_standing_of_a_failure_of_one_test(failure, expected):
 
 
 def test_a_subtest_that_needs_the_others_changes_nothing_about_its_test():
-    dependent = replace(CONSTANT, is_of_subtest=True)
+    dependent = replace(CONSTANT, in_whole_test=Seen.PASSED)
     assert (verdict([dependent], whole_schedules=0), verdict([dependent, DOUBTED])) == ("VALID", "UNKNOWN")
 
 

@@ -21,6 +21,11 @@ def test_only_the_necessary_holds_remain(needed):
     assert {hold.visit for hold in shrunk.holds} == needed
 
 
+def test_of_several_holds_that_suffice_the_last_remains():
+    shrunk = shrink(Schedule(seed=1, holds=holds(40)), failing_if(lambda by_visit: by_visit.keys() & {3, 17, 18}))
+    assert [hold.visit for hold in shrunk.holds] == [18]
+
+
 def test_one_hold_remains_even_if_no_single_one_of_the_others_can_be_omitted():
     attempt = failing_if(lambda by_visit: len(by_visit) == 4 or by_visit.keys() == {2})
     assert [hold.visit for hold in shrink(Schedule(seed=1, holds=holds(4)), attempt).holds] == [2]

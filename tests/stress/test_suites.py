@@ -50,7 +50,7 @@ def test_a_pattern_is_split_as_go_splits_it(pattern, alternatives):
     assert go_tests.alternatives_of(pattern) == alternatives
 
 
-def test_only_a_test_with_many_subtests_is_split_and_the_users_filter_remains():
+def test_only_a_test_with_several_subtests_is_split_and_the_users_filter_remains():
     def patterns(selection, names):
         case = Case(name="TestA", invocation=invocation(f"a.test -test.paniconexit0 {selection}"), is_one_test=True)
         return [go_tests.flag_of(one.invocation, "run") for one in go_subtests.subtests_of(case, names)]
@@ -58,7 +58,7 @@ def test_only_a_test_with_many_subtests_is_split_and_the_users_filter_remains():
     names = ["TestA", "TestA/a|b#01", "TestA/with/slash", "TestA/group", *(f"TestA/group/{n}" for n in range(5))]
     assert patterns("-test.run=^TestA$", names) == [r"^TestA$/^a\|b\#01$", "^TestA$/^with$/^slash$", "^TestA$/^group$"]
     assert patterns("-test.run=^TestA$/./[0-4]", names)[-1] == "^TestA$/^group$/[0-4]"
-    assert patterns("-test.run=^TestA$", names[:-1]) == patterns("-test.run=^TestA$/a|^TestA$/g", names) == []
+    assert patterns("-test.run=^TestA$", names[:2]) == patterns("-test.run=^TestA$/a|^TestA$/g", names) == []
 
 
 def test_only_gos_own_exec_flag_is_removed():

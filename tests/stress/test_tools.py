@@ -70,7 +70,7 @@ func TestGet(t *testing.T) {
 }
 """
 # The race is in code that all subtests share, and only the last one can see it. Another one needs the first.
-GO_SUBTESTS = """import ("fmt"; "sync")
+GO_SUBTESTS = """import "sync"
 
 var lock sync.Mutex
 
@@ -90,11 +90,9 @@ func finishes() bool {
 
 func TestJob(t *testing.T) {
 	started := 0
-	for i := 0; i < 6; i++ {
-		t.Run(fmt.Sprint("ends ", i), func(t *testing.T) { started++; finishes() })
-	}
+	t.Run("ends", func(t *testing.T) { for started < 300 { started++; finishes() } })
 	t.Run("counts", func(t *testing.T) { if started == 0 { t.Fatal("none") } })
-	t.Run("state (last)", func(t *testing.T) { if !finishes() && started == 0 { t.Fatal("unfinished") } })
+	t.Run("state (last)", func(t *testing.T) { if !finishes() { t.Fatal("unfinished") } })
 }
 """
 RUST_LIBRARY = """/// ```
@@ -205,15 +203,32 @@ def test_a_subtest_that_always_fails_hides_no_flaky_one(go):
     assert [(one["subtest"], one["needs"]) for one in findings] == [("TestA/b", "order"), ("TestA/a", "nothing")]
 
 
-def test_the_subtests_of_a_large_go_test_take_turns_and_are_verified_alone(go):
+def test_the_failure_of_a_subtest_that_ran_alone_counts_only_if_its_whole_test_has_it_too(go):
     go.write("quorum_test.go", GO_HEADER + GO_SUBTESTS)
     (finding,) = go.stress("go", "test", runs=40, options=["-x", "--out=found"])["findings"]
     assert (finding["test"], finding["subtest"]) == ("TestJob", "TestJob/state_(last)")
-    assert "this subtest ran alone" in finding["notes"][0]
+    assert "failed alike inside its whole test" in finding["notes"][0]
     assert go.result("verify", "found/1")["answer"] == "still fails"
-    go.write("quorum_test.go", GO_HEADER + GO_SUBTESTS.replace("close(done)", "defer close(done)"))
-    result = go.stress("go", "test", runs=2)
-    assert (result["validity"], result["cases"][0]["subtests"]) == ("VALID", 8)
+    go.write("quorum_test.go", GO_HEADER + GO_SUBTESTS.replace("!finishes()", "!finishes() && started == 0"))
+    result = go.stress("go", "test", runs=8)
+    assert (result["validity"], result["cases"][0]["subtests"]) == ("VALID", 3)
+    assert "TestJob/state_(last) failed alone, but not" in result["notes"][0]
+    assert go.result("verify", "found/1")["answer"] == "cannot tell"
+
+
+def test_a_variable_that_changes_only_the_build_is_no_fix(go, monkeypatch):
+    test = 'func TestEven(t *testing.T) { if !isSafe && rand.Intn(2) == 0 { t.Fatal("odd") } }'
+    go.write("quorum_test.go", f'{GO_HEADER}import "math/rand"\n{test}\n')
+    go.write("safe.go", "//go:build safe\npackage quorum\nconst isSafe = true\n")
+    go.write("fast.go", "//go:build !safe\npackage quorum\nconst isSafe = false\n")
+    assert go.stress("go", "test", runs=40, options=["-x", "--out=found"])["validity"] == "INVALID"
+    with monkeypatch.context() as changed:
+        changed.setenv("GOFLAGS", "-tags=safe")
+        (verified,) = go.result("verify", "found/1")["findings"]
+    assert (verified["answer"], "change its build" in verified["evidence"]) == ("cannot tell", True)
+    go.write("fast.go", "//go:build !safe\npackage quorum\nconst isSafe = true\n")
+    monkeypatch.setenv("JOB_NUMBER", "2")
+    assert go.result("verify", "found/1")["answer"] == "fixed"
 
 
 def test_a_go_test_that_fails_only_beside_another_counts_unless_the_command_keeps_them_apart(go):

@@ -194,6 +194,7 @@ def settings_of(command: Command, schedule: Schedule, program: str, work_s_max: 
         group=command.group,
         until_ns=int(command.limit_s * 1e9),
         spin_s=command.spin_s,
+        subtest=schedule.subtest,
         surveys=schedule.survey.value,
         work_max_ns=None if work_s_max == math.inf else max(1, round(work_s_max * 1e9)),
         omits_paths=True,

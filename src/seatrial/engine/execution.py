@@ -66,6 +66,7 @@ class Settings:
         known_hashes: The `Execution.hashed` of earlier runs.
         holds: Each is the result of `schedules.Hold.encode`.
         ranking: The result of `schedules.Ranking.encode`.
+        subtest: The `schedules.Schedule.subtest`.
         surveys: The blocks whose visits are counted, as a `schedules.Survey`.
         work_max_ns: The work after which the run is stopped, as `native/threads/pace.c` counts that.
         polling_max_ns: The CPU time after which a thread that makes no system call during a hold ends the run.
@@ -114,6 +115,7 @@ class Settings:
     known_hashes: Sequence[str] = ()
     holds: Sequence[str] = ()
     ranking: str | None = None
+    subtest: str | None = None
     surveys: int | None = None
     work_max_ns: int | None = None
     polling_max_ns: int | None = None

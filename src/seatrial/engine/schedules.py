@@ -33,7 +33,9 @@ EARLY_VISITS: Final = 3  # A ranking holds at no fewer visits to each place.
 # that have more than EARLY_VISITS.
 EARLY_HOLDS, LATE_HOLDS = 100, 600
 SKIPPED_VISITS_MAX: Final = 10_000  # Each visit before the late holds costs a stop.
-REDRAWING_PERIODS: Final = (2, 1, 8)  # the `Ranking.period` that each round has in turn
+REDRAWING_PERIODS: Final = (8, 2, 1)  # the `Ranking.period` that each round has in turn
+LOCKSTEP_PLACES_MAX: Final = 50  # In a test with more ranked blocks, threads in lockstep rarely meet.
+TIGHT_SPREAD, LOOSE_SPREAD = 8, 32
 LIKELY_GAP_WEIGHT: Final = 4  # of a write, or a block with several visits, in the choice of a last place
 PLAIN_PERIOD: Final = 8  # One in this many of the schedules that may have a survey has no holds.
 SURVEYED_PLACES: Final = 100  # A test with this many places is surveyed in every run, and a larger one less often.
@@ -133,6 +135,8 @@ class Ranking(msgspec.Struct, frozen=True):
         first_visit: The first visit to each place that gets a hold, and `last_visit` the last.
         period: The mean number of places after which a thread gets a new rank, or 0 for never.
         is_reversed: Whether the ranks are in the opposite order.
+        spread: If it is not 0, the threads run in lockstep: the oldest hold ends first, unless one of about this many
+            later holds overtakes it.
     """
 
     seed: int
@@ -140,9 +144,10 @@ class Ranking(msgspec.Struct, frozen=True):
     last_visit: int = EARLY_VISITS
     period: int = 0
     is_reversed: bool = False
+    spread: int = 0
 
     def encode(self) -> str:
-        return f"{self.seed} {self.is_reversed:d} {self.period} {self.first_visit} {self.last_visit}"
+        return f"{self.seed} {self.is_reversed:d} {self.period} {self.spread} {self.first_visit} {self.last_visit}"
 
 
 class Survey(Enum):
@@ -157,13 +162,15 @@ class Schedule(msgspec.Struct, frozen=True):
     """Everything that decides the order of a command's threads.
 
     A hold that is not reached has no effect. Neither has a survey, which counts the visits to blocks. A schedule
-    with the holds that a `ranking` has drawn gives the same run as that.
+    with the holds that a `ranking` has drawn gives the same run as that. With a `subtest`, no visit counts while
+    another subtest of Go runs (`native/holds/subtests.c`).
     """
 
     seed: int
     holds: tuple[Hold, ...] = ()
     survey: Survey = Survey.NONE
     ranking: Ranking | None = None
+    subtest: str | None = None
 
     @property
     def is_ranked(self) -> bool:
@@ -278,17 +285,26 @@ class Planner:
         return self._new_schedule(holds, ranking)
 
     def _draw_rankings(self) -> Iterator[tuple[Ranking, bool]]:
-        """Yield rounds of four: fixed ranks, their reverse, ranks that change, and fixed ranks with a `_last_place`.
+        """Yield rounds of rankings, each with whether it gets a `_last_place`.
 
-        Of any two threads, each is late in one of the first two. The others can come between a check and an action.
+        Of any two threads, each is late in the fixed ranks or in their reverse. The other rankings can come between a
+        check and an action.
         """
         for number, period in enumerate(cycle(REDRAWING_PERIODS)):
             visits = self._late_visits if number % 2 else self._early_visits
             fixed = Ranking(self._seed(), *visits())
             yield fixed, False
+            if self._suits_lockstep:
+                yield Ranking(self._seed(), *visits(), spread=TIGHT_SPREAD), False
             yield msgspec.structs.replace(fixed, is_reversed=True), False
+            if self._suits_lockstep:
+                yield Ranking(self._seed(), *visits(), spread=LOOSE_SPREAD), False
             yield Ranking(self._seed(), *visits(), period=period), False
             yield Ranking(self._seed()), True
+
+    @property
+    def _suits_lockstep(self) -> bool:
+        return 0 < sum(known.group == RANKED_BLOCKS for known in self._candidates.values()) <= LOCKSTEP_PLACES_MAX
 
     def _last_place(self) -> tuple[Hold, ...]:
         """Return holds at one ranked block, or before one call on a shared object. They outlast all ranked holds.

@@ -24,9 +24,9 @@ from seatrial.stress.settings import Settings
 from seatrial.stress.tracks import AMPLE_SCHEDULES, Drawn, Inquiry, ProgramTracks, Track
 
 COSTLY_WORK_S: Final = 0.5  # A first schedule is put off at this much counted work, and its test is costly.
-WORK_GROWTH: Final = 8  # A later schedule, or a further attempt at one, may work this many times as much.
+WORK_GROWTH: Final = 8  # Under a time limit, the next attempt at such a schedule may work this many times as much.
 SEQUENTIAL_WEIGHT: Final = 64  # A test without concurrency gets an eighth as many schedules.
-SUBTESTS_FACTOR: Final = 2  # In the first round, subtests get the time of this many schedules of their test.
+SUBTESTS_FACTOR: Final = 2  # In the first round, a costly test's subtests get the time of this many of its schedules.
 ATTEMPTS_PER_RUN: Final = 4  # If only passing schedules count as runs, this bounds the others.
 
 
@@ -77,14 +77,22 @@ class Agenda:
         return [task.inquiry for task in self._running if not isinstance(task, Scheduled)]
 
     @property
+    def _has_time_limit(self) -> bool:
+        return self._settings.time_limit_s < math.inf
+
+    @property
     def open_suspects(self) -> int:
         return len(self._waiting) + len(self._following)
+
+    @property
+    def _has_undecided_failure(self) -> bool:
+        return bool(self.open_suspects or self._waiting_late)
 
     def next_task(self, now_s: float) -> Task | None:
         """Return a task, or None if there is none now."""
         if self.has_failed_fast:
             task = self._take(self._waiting, FollowUp)
-        elif self._settings.fails_fast and (self.open_suspects or self._waiting_late):
+        elif self._settings.fails_fast and self._has_undecided_failure:
             task = self._any_follow_up() or self._turn_of_failing_case(now_s)
         else:
             task = self._most_urgent(now_s)
@@ -94,29 +102,28 @@ class Agenda:
 
     def _most_urgent(self, now_s: float) -> Task | None:
         """Without a time limit the first round will end anyway, so its costly part can wait for the cheap tests."""
-        has_limit = self._settings.time_limit_s < math.inf
         return (
             self._cheap_part_of_first_round()
-            or (self._costly_part_of_first_round() if has_limit else None)
-            or self._first_of_whole(now_s, if_costly=False)
+            or (self._costly_part_of_first_round() if self._has_time_limit else None)
+            or self._first_of_whole(now_s, may_be_costly=False)
             or self._further_turn(filter(_lacks_ample_schedules, [*self._tests, *self._subtests]), now_s)
             or self._costly_part_of_first_round()
             or self._first_of_subtest()
-            or self._first_of_whole(now_s, if_costly=True)
+            or self._first_of_whole(now_s, may_be_costly=True)
             or self._further_turn([*self._tests, *self._subtests, *self._wholes], now_s)
         )
 
     def _cheap_part_of_first_round(self) -> Task | None:
         """A hold can make a cheap test long, so its later schedules have a bound too."""
         if self._unstarted:
-            return self._bounded(self._unstarted.popleft(), COSTLY_WORK_S)
+            return self._bounded(self._unstarted.popleft())
         if follow_up := self._take(self._waiting, FollowUp, self._is_cheap_to_follow_up):
             return follow_up
         track = _next_of(track for track in self._tests if not track.is_costly and self._awaits_holds(track))
-        return self._bounded(track, WORK_GROWTH * COSTLY_WORK_S) if track else None
+        return self._bounded(track) if track else None
 
-    def _bounded(self, track: Track, work_s_max: float) -> Scheduled:
-        return Scheduled(track.begin(), work_s_max if self._has_rivals else DEADLINE_WORK_S)
+    def _bounded(self, track: Track) -> Scheduled:
+        return Scheduled(track.begin(), COSTLY_WORK_S if self._has_rivals else DEADLINE_WORK_S)
 
     def _is_cheap_to_follow_up(self, inquiry: Inquiry) -> bool:
         """A follow-up takes dozens of runs, so that of a costly run waits like a costly test."""
@@ -148,25 +155,28 @@ class Agenda:
         if not self._put_off:
             return None
         task = self._put_off.popleft()
-        others_wait = self._put_off and self._settings.time_limit_s < math.inf
-        work_s_max = WORK_GROWTH * task.work_s_max if others_wait else math.inf
-        return Scheduled(task.drawn, min(work_s_max, DEADLINE_WORK_S))
+        if self._put_off and self._has_time_limit:
+            return Scheduled(task.drawn, min(WORK_GROWTH * task.work_s_max, DEADLINE_WORK_S))
+        return Scheduled(task.drawn)
 
     def _first_of_subtest(self) -> Task | None:
         """A costly test may leave no time for further work, and its later subtests have had hardly any holds."""
         for test in self._tests:
-            has_time = sum(subtest.wall_s for subtest in test.subtests) < SUBTESTS_FACTOR * test.schedule_s
-            if has_time and (subtest := next((one for one in test.subtests if not one.started), None)):
-                return Scheduled(subtest.begin())
+            unstarted = [subtest for subtest in test.subtests if not subtest.started]
+            if not unstarted or test.schedule_s <= COSTLY_WORK_S:
+                continue
+            if sum(subtest.wall_s for subtest in test.subtests) < SUBTESTS_FACTOR * test.schedule_s:
+                return Scheduled(unstarted[0].begin())
         return None
 
-    def _first_of_whole(self, now_s: float, *, if_costly: bool) -> Task | None:
+    def _first_of_whole(self, now_s: float, *, may_be_costly: bool) -> Task | None:
         """Run a program as the user's command would. With `runs`, it gets no further schedule."""
         for program in self._unstarted_wholes:
             if program.whole is None or any(map(_awaits_first_schedule, program.tracks)):
                 continue
-            is_due = if_costly or not any(track.is_costly for track in program.tracks)
-            if is_due and now_s + whole_cost_s(program) < self._settings.further_work_ends_s:
+            if not may_be_costly and any(track.is_costly for track in program.tracks):
+                continue
+            if now_s + whole_cost_s(program) < self._settings.further_work_ends_s:
                 self._unstarted_wholes.remove(program)
                 if program.has_neighbours and not self._settings.runs:
                     self._wholes.append(program.whole)
@@ -184,7 +194,7 @@ class Agenda:
         return Scheduled(track.begin()) if track else None
 
     def _may_draw(self, track: Track) -> bool:
-        return not (track.cannot_be_tested or self._has_had_its_runs(track) or _always_fails(track))
+        return not self._has_had_its_runs(track) and _can_show_more(track)
 
     def _has_had_its_runs(self, track: Track) -> bool:
         runs = self._settings.runs
@@ -195,7 +205,7 @@ class Agenda:
 
     def _awaits_holds(self, track: Track) -> bool:
         may_be_held = track.lacks_holds and track.started < HOLD_ATTEMPTS
-        return may_be_held and not track.cannot_be_tested and not _always_fails(track)
+        return may_be_held and _can_show_more(track)
 
     def add_run(self, task: Scheduled, run: Run) -> None:
         self._running.remove(task)
@@ -228,13 +238,15 @@ class Agenda:
         program, sought = task.inquiry.program, self._settings.sought
         for inquiry, judged in judged_failures(program, self._review(program)):
             is_sought = sought is None or sought.matches(inquiry.suspect.simplest.failure)
-            if self._settings.fails_fast and is_sought and judged.standing is Standing.COUNTS:
-                self.has_failed_fast = True
+            if is_sought and judged.standing is Standing.COUNTS:
+                self.has_failed_fast = self._settings.fails_fast
 
     def _review(self, program: ProgramTracks) -> JudgedProgram:
         """Judge a program so far. If one of its tests needs its neighbours, the whole program stands for that test."""
         judged, whole = judge_tracks(program), program.whole
-        if whole and whole not in self._tests and any(case.needs_neighbours for case in judged.cases):
+        if whole is None or whole in self._tests:
+            return judged
+        if any(case.needs_neighbours for case in judged.cases):
             self._unstarted_wholes = [other for other in self._unstarted_wholes if other is not program]
             self._tests.append(whole)
         return judged
@@ -244,7 +256,8 @@ def _next_of(tracks: Iterable[Track]) -> Track | None:
     """Return the ready case that has had the least. One that costs four times as much gets half as many schedules."""
 
     def share_had(track: Track) -> float:
-        return (1 if track.source.is_concurrent else SEQUENTIAL_WEIGHT) * (track.started + 1) ** 2 * track.schedule_s
+        weight = 1 if track.source.is_concurrent else SEQUENTIAL_WEIGHT
+        return weight * (track.started + 1) ** 2 * track.schedule_s
 
     return min((track for track in tracks if track.is_ready), key=share_had, default=None)
 
@@ -255,7 +268,12 @@ def _awaits_first_schedule(track: Track) -> bool:
 
 def _lacks_ample_schedules(track: Track) -> bool:
     """Return whether a case that is cheap, and may be concurrent, has had few schedules."""
-    return track.started < AMPLE_SCHEDULES and track.may_be_concurrent and not track.is_costly
+    deserves_them = track.may_be_concurrent and not track.is_costly
+    return deserves_them and track.started < AMPLE_SCHEDULES
+
+
+def _can_show_more(track: Track) -> bool:
+    return not track.cannot_be_tested and not _always_fails(track)
 
 
 def _always_fails(track: Track) -> bool:

@@ -8,13 +8,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto
+from itertools import cycle
 from typing import Final
 
 from seatrial.engine.schedules import Schedule
 from seatrial.stress import hangs
 from seatrial.stress.evidence import CONTROL_SCHEDULES, NOT_YET_RUN, Seen
 from seatrial.stress.judging import needs_native_run
-from seatrial.stress.observations import evidence_of, result_without_holds
+from seatrial.stress.observations import evidence_of, result_without_holds, seen_in_whole_test
 from seatrial.stress.result import Rate, Symptom
 from seatrial.stress.runs import Run, TooCostly
 from seatrial.stress.tracks import Comparison, Inquiry, ProgramTracks, Sighting, Track
@@ -31,11 +32,13 @@ class Change(Enum):
     NEW_SEEDS = auto()
     NO_ENGINE = auto()
     NEIGHBOURS = auto()  # The test's whole program runs, natively.
+    OTHER_SUBTESTS = auto()
 
 
 class Moment(Enum):
     BEFORE_SHRINKING = auto()
     AFTER_SHRINKING = auto()
+    AT_THE_END = auto()  # The control runs even if no time has remained for shrinking.
     AFTER_OTHER_TESTS = auto()  # The control may take long, so the program's other tests first get their holds.
 
 
@@ -81,12 +84,16 @@ def _has_never_passed(inquiry: Inquiry) -> bool:
 
 def _may_be_the_engines(inquiry: Inquiry) -> bool:
     evidence = evidence_of(inquiry)
-    is_constant = evidence.without_holds.has_failed and not evidence.is_of_subtest
+    is_constant = evidence.without_holds.has_failed and not inquiry.track.is_subtest
     return inquiry.track.native is None and is_constant and needs_native_run(evidence)
 
 
 def _has_holds(inquiry: Inquiry) -> bool:
     return bool(inquiry.suspect.simplest.run.schedule.holds)
+
+
+def _awaits_whole_test(inquiry: Inquiry) -> bool:
+    return seen_in_whole_test(inquiry) is Seen.NOT_RUN
 
 
 def _fails_natively_alone(inquiry: Inquiry) -> bool:
@@ -117,6 +124,25 @@ def _run_without_engine(inquiry: Inquiry) -> None:
 def _run_with_neighbours(inquiry: Inquiry) -> None:
     if whole := inquiry.program.whole:
         whole.native = _native_run(inquiry, whole, _native_s_of_tests(inquiry.program))
+
+
+def _run_whole_test(inquiry: Inquiry) -> None:
+    """Direct the holds of a subtest's failure at that subtest while its whole test runs.
+
+    The shrunk holds take turns with the original ones, of which the other subtests may make more necessary.
+    """
+    _, track, suspect = inquiry
+    assert track.case.whole_test
+    runner = track.runner.with_arguments(track.case.whole_test.arguments)
+    durations = track.test.durations if track.is_subtest else hangs.Durations()
+    schedules = cycle((suspect.simplest.run.schedule, suspect.first.run.schedule))
+    while _awaits_whole_test(inquiry):
+        failing = next(schedules)
+        seed = failing.seed + SEED_STEP * len(suspect.in_whole_test)
+        run = hangs.run_in_time(runner, Schedule(seed, failing.holds, subtest=track.case.subtest), durations)
+        if run.met_limit and not run.reading.failures:
+            return
+        suspect.in_whole_test += (run.reading,)
 
 
 def _native_run(inquiry: Inquiry, track: Track, usual_s: float) -> Run:
@@ -179,5 +205,6 @@ CONTROLS: Final = (
     Control(Change.NO_HOLDS, Moment.BEFORE_SHRINKING, _has_never_passed, _run_without_holds),
     Control(Change.NO_ENGINE, Moment.BEFORE_SHRINKING, _may_be_the_engines, _run_without_engine),
     Control(Change.NEW_SEEDS, Moment.AFTER_SHRINKING, _has_holds, _run_new_seeds),
+    Control(Change.OTHER_SUBTESTS, Moment.AT_THE_END, _awaits_whole_test, _run_whole_test),
     Control(Change.NEIGHBOURS, Moment.AFTER_OTHER_TESTS, _fails_natively_alone, _run_with_neighbours),
 )

@@ -15,8 +15,7 @@ from msgspec import structs
 from seatrial.engine.command import Outcome
 from seatrial.engine.schedules import Planner, Schedule
 
-STEPS_NS: Final = tuple(ms * 1_000_000 for ms in (1, 4, 15, 50, 150, 500))
-LONGEST_PERIOD: Final = 3  # One schedule with delays in this many has exactly the longest.
+STEPS_NS: Final = tuple(ms * 1_000_000 for ms in (500, 150, 50, 15, 4, 1))
 
 
 class ThreadPlanner(Planner):
@@ -29,20 +28,19 @@ class ThreadPlanner(Planner):
 def delayed_schedule(draw: Callable[[int], Schedule | None], turn: int, max_delay_ns: int) -> Schedule | None:
     """Return a test's next schedule with delays, or None if it can have none.
 
+    The delays of a schedule add up to one of the steps, which take turns from the longest to the shortest.
+
     Args:
         draw: A function that returns a schedule with delays of about the given length or less.
         turn: The number of the test's earlier schedules with delays.
     """
-    is_longest = turn % LONGEST_PERIOD == 0
-    steps_ns = [*(step_ns for step_ns in STEPS_NS if step_ns < max_delay_ns), max_delay_ns]
-    step_ns = max_delay_ns if is_longest else steps_ns[(turn // LONGEST_PERIOD - turn) % len(steps_ns)]
+    steps_ns = [max_delay_ns, *(step_ns for step_ns in STEPS_NS if step_ns < max_delay_ns)]
+    step_ns = steps_ns[turn % len(steps_ns)]
     if (schedule := draw(step_ns)) is None:
         return None
     drawn_ns = total_delay_ns(schedule)
-    if not is_longest and drawn_ns <= max_delay_ns:
-        return schedule
     holds = (
-        structs.replace(hold, duration_ns=hold.duration_ns * max_delay_ns // drawn_ns) if hold.is_slow else hold
+        structs.replace(hold, duration_ns=hold.duration_ns * step_ns // drawn_ns) if hold.is_slow else hold
         for hold in schedule.holds
     )
     return structs.replace(schedule, holds=tuple(holds))

@@ -20,15 +20,21 @@ def whole_cost_s(program: ProgramTracks) -> float:
 
 def remaining_s(tracks: Sequence[Track], schedules: int, jobs: int) -> float:
     """Estimate the time until each case has had this many schedules. The cost of a new one is guessed."""
-
-    def mean_s(*, is_costly: bool) -> float:
-        return fmean([track.schedule_s for track in tracks if track.schedules and track.is_costly == is_costly] or [0])
-
-    usual_s = {is_costly: mean_s(is_costly=is_costly) for is_costly in (False, True)}
+    ended = [track for track in tracks if track.schedules]
+    cheap_s = _mean_schedule_s([track for track in ended if not track.is_costly])
+    costly_s = _mean_schedule_s([track for track in ended if track.is_costly])
 
     def cost_s(track: Track) -> float:
-        return track.schedule_s or max(usual_s[track.is_costly], UNFINISHED_FACTOR * track.cut_wall_s)
+        if track.schedules:
+            return track.schedule_s
+        usual_s = costly_s if track.is_costly else cheap_s
+        return max(usual_s, UNFINISHED_FACTOR * track.cut_wall_s)
 
     lacking = [track for track in tracks if track.schedules < schedules and not track.cannot_be_tested]
     total_s = sum((schedules - track.schedules) * cost_s(track) for track in lacking)
-    return max([total_s / jobs, *map(cost_s, lacking)])
+    longest_s = max(map(cost_s, lacking), default=0)
+    return max(total_s / jobs, longest_s)
+
+
+def _mean_schedule_s(tracks: Sequence[Track]) -> float:
+    return fmean(track.schedule_s for track in tracks) if tracks else 0

@@ -10,6 +10,7 @@ from seatrial.stress.failures import Identity
 from seatrial.stress.result import Symptom
 
 CONTROL_SCHEDULES: Final = 10  # A test always fails if it has failed in this many schedules without holds.
+WHOLE_TEST_SCHEDULES: Final = 12  # A subtest fails only alone if its test has passed this many with the same holds.
 HOLD_ATTEMPTS: Final = 16  # A concurrent test cannot be held if no hold has taken place in this many schedules.
 
 
@@ -58,18 +59,17 @@ class FailureEvidence:
     """A failure in its simplest known schedule, with the results of its controls.
 
     Attributes:
-        is_of_subtest: Whether it has occurred in a subtest that ran without the others of its test.
         refused: The calls that the engine has refused in this run, and in no run that has passed.
         contacts: The services outside its network that it has tried to reach.
         denials: The file operations that only the sandbox has prevented.
         lacking: The calls and features that the engine has not provided to it.
         with_neighbours: The result of the native run of its whole program, or None if the case is the whole program.
+        in_whole_test: If it has occurred in a subtest that ran alone, what the whole test has shown with its holds.
     """
 
     identity: Identity
     symptom: Symptom = Symptom.FAILURE
     needs_delay: bool = False
-    is_of_subtest: bool = False
     refused: tuple[str, ...] = ()
     contacts: tuple[str, ...] = ()
     denials: tuple[str, ...] = ()
@@ -77,6 +77,7 @@ class FailureEvidence:
     without_holds: ControlResult = NOT_YET_RUN
     without_engine: ControlResult = NOT_YET_RUN
     with_neighbours: ControlResult | None = None
+    in_whole_test: Seen | None = None
 
 
 class Cause(Enum):
@@ -91,6 +92,7 @@ class Cause(Enum):
     NATIVE_RUN_MET_LIMIT = auto()
     NATIVE_RUN_DID_NOT_REACH_IT = auto()
     FAILS_ONLY_UNDER_ENGINE = auto()
+    WHOLE_TEST_NOT_TRIED = auto()
     NEIGHBOURS_NOT_TRIED = auto()
     NEIGHBOURS_DID_NOT_END = auto()
     NEIGHBOURS_DID_NOT_REACH_IT = auto()

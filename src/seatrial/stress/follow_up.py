@@ -11,8 +11,9 @@ from contextlib import suppress
 from seatrial.engine.schedules import Schedule
 from seatrial.stress import hangs
 from seatrial.stress.controls import Moment, look_again, run_controls
+from seatrial.stress.evidence import Seen
 from seatrial.stress.judging import Standing
-from seatrial.stress.observations import judgement_of
+from seatrial.stress.observations import judge_tracks, judged_failures, judgement_of, seen_in_whole_test
 from seatrial.stress.shrinking import shrink
 from seatrial.stress.tracks import Comparison, Inquiry, Sighting
 
@@ -27,7 +28,7 @@ def follow_up(inquiry: Inquiry, may_shrink: Callable[[], bool]) -> None:
     if inquiry.is_of_whole and judgement_of(inquiry).standing is Standing.REPEATED:
         return
     run_controls(inquiry, Moment.BEFORE_SHRINKING)
-    if inquiry.track.is_subtest and not judgement_of(inquiry).standing.is_reported:
+    if inquiry.track.is_subtest and _adds_nothing(inquiry):
         return
     has_finished = False
     with suppress(_TooLate):
@@ -42,6 +43,18 @@ def follow_up(inquiry: Inquiry, may_shrink: Callable[[], bool]) -> None:
         run_controls(inquiry, Moment.AFTER_SHRINKING)
     if _may_be_merely_slow(inquiry):
         suspect.is_shrunk = _confirm_hang(inquiry) and has_finished
+    run_controls(inquiry, Moment.AT_THE_END)
+
+
+def _adds_nothing(inquiry: Inquiry) -> bool:
+    """Return whether a subtest always fails alone, or repeats a failure that counts and needs no more."""
+    if seen_in_whole_test(inquiry) is Seen.PASSED:
+        return True
+    program, _, suspect = inquiry
+    judged = (one for _, one in judged_failures(program, judge_tracks(program)))
+    counting = (one.evidence for one in judged if one.standing is Standing.COUNTS)
+    alike = [evidence for evidence in counting if evidence.identity == suspect.identity]
+    return any(suspect.first.run.is_delayed or not evidence.needs_delay for evidence in alike)
 
 
 def _attempt(inquiry: Inquiry, schedule: Schedule, may_shrink: Callable[[], bool]) -> Schedule | None:

@@ -2,6 +2,7 @@
 
 Invariant: a failure that the engine or the sandbox may have caused is UNKNOWN, and so is a case that was not tested.
 Invariant: a failure is VALID only if Seatrial has caused it by running a test or a subtest alone.
+Invariant: the failure of a subtest that ran alone counts only if it has also occurred inside the whole test.
 """
 
 from __future__ import annotations
@@ -105,8 +106,10 @@ def verdict_on(programs: Iterable[JudgedProgram], *, ended_early: bool) -> Valid
 
 
 def _judge_failure(failure: FailureEvidence) -> JudgedFailure:
-    if failure.is_of_subtest and failure.without_holds.has_failed:  # If it always fails, its test shows that too.
+    if failure.in_whole_test is Seen.PASSED:
         return JudgedFailure(failure, Standing.ONLY_ALONE)
+    if failure.in_whole_test is Seen.NOT_RUN:
+        return JudgedFailure(failure, Standing.DOUBTED, Doubt(Cause.WHOLE_TEST_NOT_TRIED))
     if doubt := _doubt_about(failure):
         return JudgedFailure(failure, Standing.DOUBTED, doubt)
     passes_with_neighbours = failure.with_neighbours is not None and failure.with_neighbours.seen is Seen.PASSED
@@ -172,7 +175,7 @@ def _without_repeats(judged: Sequence[JudgedFailure]) -> tuple[JudgedFailure, ..
 
 
 def _is_of_dependent_subtest(failure: JudgedFailure) -> bool:
-    return failure.evidence.is_of_subtest and failure.standing is Standing.ONLY_ALONE
+    return failure.evidence.in_whole_test is Seen.PASSED
 
 
 def _repeated(failure: JudgedFailure) -> JudgedFailure:
@@ -237,7 +240,7 @@ def _judge_case(
 
 def _needs_neighbours(case: CaseEvidence, alone: Iterable[JudgedFailure]) -> bool:
     return case.runs_with_neighbours or _has(
-        (one for one in alone if not one.evidence.is_of_subtest), Standing.ONLY_ALONE
+        (one for one in alone if not _is_of_dependent_subtest(one)), Standing.ONLY_ALONE
     )
 
 

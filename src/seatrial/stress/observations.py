@@ -8,6 +8,7 @@ from seatrial.engine.command import Ending
 from seatrial.stress import hangs
 from seatrial.stress.evidence import (
     NOT_YET_RUN,
+    WHOLE_TEST_SCHEDULES,
     CaseEvidence,
     Cause,
     ControlResult,
@@ -76,21 +77,20 @@ def _obstacles_of(track: Track) -> Iterator[Doubt]:
     if track.has_unread_output:
         yield Doubt(Cause.OUTPUT_TOO_LONG)
     has_failed = any(suspect.phase is track.main_phase for suspect in track.suspects)
-    if track.schedules and not has_failed and track.durations.may_hang(track.cut_s, track.cut_wall_s):
+    has_passed = track.schedules > 0 and not has_failed
+    if has_passed and track.durations.may_hang(track.cut_s, track.cut_wall_s):
         yield Doubt(Cause.MAY_HANG, times_s=(track.cut_s, track.durations.longest_s))
 
 
 def evidence_of(inquiry: Inquiry) -> FailureEvidence:
     program, track, suspect = inquiry
     failure, run = suspect.simplest
-    with_neighbours = None
-    if program.whole and program.has_neighbours and not inquiry.is_of_whole:
-        with_neighbours = _native_result(failure, program.whole.native)
+    whole = program.whole if program.has_neighbours and not inquiry.is_of_whole else None
+    with_neighbours = _native_result(failure, whole.native) if whole else None
     return FailureEvidence(
         identity=suspect.identity,
         symptom=failure.symptom,
         needs_delay=run.is_delayed,
-        is_of_subtest=track.is_subtest,
         refused=tuple(call for call in run.outcome.refused if call not in track.harmless),
         contacts=run.outcome.contacts,
         denials=run.outcome.denials.calls,
@@ -98,7 +98,21 @@ def evidence_of(inquiry: Inquiry) -> FailureEvidence:
         without_holds=result_without_holds(failure, track),
         without_engine=_native_result(failure, track.native),
         with_neighbours=with_neighbours,
+        in_whole_test=seen_in_whole_test(inquiry),
     )
+
+
+def seen_in_whole_test(inquiry: Inquiry) -> Seen | None:
+    """Return what the whole test shows about the failure of a subtest that ran alone, or None for any other failure."""
+    _, track, suspect = inquiry
+    failure = suspect.simplest.failure
+    if not track.case.subtest:
+        return None
+    if track.is_subtest and result_without_holds(failure, track).has_failed:
+        return Seen.PASSED  # If the subtest always fails inside its test too, that test's own schedules report it.
+    if any(seen_in(reading, failure) is Seen.FAILED_ALIKE for reading in suspect.in_whole_test):
+        return Seen.FAILED_ALIKE
+    return Seen.PASSED if len(suspect.in_whole_test) >= WHOLE_TEST_SCHEDULES else Seen.NOT_RUN
 
 
 def result_without_holds(failure: Failure, track: Track) -> ControlResult:
@@ -118,8 +132,8 @@ def _native_result(failure: Failure, native: Run | None) -> ControlResult:
         return ControlResult(Seen.NOT_RUN, Obstacle.ENGINE_LIMIT, limit=native.outcome.limit)
     stopped_after_s = native.limit_s if native.outcome.ending is Ending.TIMEOUT else 0
     seen = seen_in(native.reading, failure)
-    has_passed = seen is Seen.PASSED and _has_passed(failure, native.reading) and not failure.is_after_test
-    if has_passed:  # Another test may have hung or crashed afterwards.
+    is_named_as_passed = seen is Seen.PASSED and _has_passed(failure, native.reading)
+    if is_named_as_passed and not failure.is_after_test:  # Another test may have hung or crashed afterwards.
         return ControlResult(Seen.PASSED)
     if any(_is_alike_natively(failure, other) for other in native.reading.failures):
         return ControlResult(Seen.FAILED_ALIKE, stopped_after_s=stopped_after_s)
@@ -130,22 +144,25 @@ def _native_result(failure: Failure, native: Run | None) -> ControlResult:
 
 def _is_alike_natively(failure: Failure, native: Failure) -> bool:
     """Without the engine, a crash has no place."""
-    is_unplaced_crash = failure.symptom is native.symptom is Symptom.CRASH and not native.location.line
-    return hangs.hangs_alike(failure, native) or (is_unplaced_crash and native.test in (failure.test, ""))
+    if failure.symptom is Symptom.CRASH and native.symptom is Symptom.CRASH:
+        return not native.location.line and native.test in (failure.test, "")
+    return hangs.hangs_alike(failure, native)
 
 
 def seen_in(reading: Reading, failure: Failure) -> Seen:
     """Return what another run shows about a failure."""
     for other in reading.failures:
-        is_of_program = failure.is_after_test and other.is_after_test
-        if other.identity.place == failure.identity.place and (other.test == failure.test or is_of_program):
+        are_both_after_test = failure.is_after_test and other.is_after_test
+        has_same_subject = other.test == failure.test or are_both_after_test
+        if has_same_subject and other.identity.place == failure.identity.place:
             return Seen.FAILED_ALIKE
     failed_tests = {other.test for other in reading.failures}
     if _has_passed(failure, reading):
         return Seen.PASSED
-    if failure.test in failed_tests or (failed_tests and not failure.test):
+    if failure.test in failed_tests:
         return Seen.FAILED_OTHERWISE
-    if "" in failed_tests:  # A failure without a name, such as a crash, may be that of this test.
+    # A failure without a name, such as a crash, may be that of any test.
+    if failed_tests and "" in (failure.test, *failed_tests):
         return Seen.FAILED_OTHERWISE
     is_not_reached = bool(failure.test) and reading.passed is not None
     return Seen.NOT_RUN if is_not_reached else Seen.PASSED
@@ -153,6 +170,7 @@ def seen_in(reading: Reading, failure: Failure) -> Seen:
 
 def _has_passed(failure: Failure, reading: Reading) -> bool:
     """A program can fail after its test has passed. If that test ran alone, the failure has its name."""
-    has_failed = any(other.test == failure.test for other in reading.failures)
     passed = reading.passed or frozenset()
-    return failure.subtest in passed or (failure.test in passed and not has_failed)
+    if failure.subtest in passed:
+        return True
+    return failure.test in passed and all(other.test != failure.test for other in reading.failures)

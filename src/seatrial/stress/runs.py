@@ -108,6 +108,11 @@ class Runner:
         bounded._work_s_max, bounded._keep = min(work_s_max, DEADLINE_WORK_S), keep
         return bounded
 
+    def with_arguments(self, arguments: Sequence[str]) -> Runner:
+        changed = copy.copy(self)
+        changed.command = structs.replace(self.command, arguments=tuple(arguments))
+        return changed
+
     def command_until(self, limit_s: float) -> Command:
         return structs.replace(self.command, limit_s=min(limit_s, self.command.limit_s))
 

@@ -40,7 +40,6 @@ from seatrial.text.wording import plural
 
 POLL_S: Final = 0.1
 RUNS_IN_FLIGHT_PER_WORKER: Final = 4  # If there are few cases, this many may overtake a slow run.
-SHRINKING_S: Final = 20  # A failure is shrunk for this long even after the usual time. No verdict needs that.
 WRITABLE_MAX: Final = 16
 COVERAGE_FILES: Final = ("*.gcda", "*.profraw", "*/.coverage", "*/.coverage.*", "*/coverage.xml", "*/jacoco.exec")
 
@@ -131,7 +130,7 @@ class Session:
         if isinstance(task, Scheduled):
             return self._run_scheduled(task)
         if isinstance(task, FollowUp):
-            ends_s = max(self._settings.usual_s, self._spent_s + SHRINKING_S)
+            ends_s = self._spent_s + self._settings.usual_s  # No verdict needs the shrinking, so it has a bound.
             follow_up(task.inquiry, may_shrink=lambda: self._spent_s < ends_s)
         else:
             run_controls(task.inquiry, Moment.AFTER_OTHER_TESTS)
@@ -190,7 +189,7 @@ class Session:
                     self._split(task.drawn.track)
 
     def _split(self, track: Track) -> None:
-        """Let the subtests of a large concurrent test take turns too."""
+        """Let the subtests of a concurrent test take turns too."""
         cases = subtests_of(track.case, track.first.passes) if track.source.is_concurrent else []
         subtests = [self._track_of(case, self._settings.rules, 1, track.test) for case in cases]
         track.test.subtests += subtests

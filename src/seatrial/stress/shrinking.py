@@ -71,20 +71,22 @@ def _without_delay(hold: Hold) -> Hold:
 
 
 def _without_stretches(schedule: Schedule, size: int, attempt: Attempt) -> Schedule:
-    """Try to omit each stretch of holds, the last one first.
+    """Try to omit each stretch of holds, the first one first. Of a thread's holds, the one nearest the race remains.
 
     Omitting a hold changes all later random choices, so a schedule of few holds gets further seeds.
     """
-    end = len(schedule.holds)
-    while end > 0:
-        start = max(0, end - size)
-        if holds := schedule.holds[:start] + schedule.holds[end:]:
-            steps = range(1 + OTHER_SEEDS * (len(holds) <= FEW_HOLDS or size > FEW_HOLDS))
-            for step in steps:
-                if failing := attempt(_with(schedule, holds, step)):
-                    schedule = failing
-                    break
-        end = min(start, len(schedule.holds))
+    start = 0
+    while start < len(schedule.holds):
+        holds = schedule.holds[:start] + schedule.holds[start + size :]
+        if not holds:
+            break
+        gets_other_seeds = len(holds) <= FEW_HOLDS or size > FEW_HOLDS
+        steps = range(1 + OTHER_SEEDS) if gets_other_seeds else [0]
+        attempts = (attempt(_with(schedule, holds, step)) for step in steps)
+        if failing := next(filter(None, attempts), None):
+            schedule = failing
+        else:
+            start += size
     return schedule
 
 

@@ -77,6 +77,7 @@ class Suspect:
 
     Attributes:
         first: The drawn schedule in which it has occurred first, and `phase` the phase of that schedule.
+        in_whole_test: If its subtest ran alone, the readings of the schedules in which the whole test had its holds.
     """
 
     first: Sighting
@@ -84,6 +85,7 @@ class Suspect:
     simplest: Sighting
     is_shrunk: bool = False
     comparison: Comparison = field(default_factory=Comparison)
+    in_whole_test: tuple[Reading, ...] = ()
     kept: Kept | None = None
 
     @property

@@ -11,9 +11,11 @@ import math
 import os
 import shlex
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final
 
 import msgspec
@@ -44,9 +46,9 @@ from seatrial.text.wording import plural
 
 FOCUSED_SCHEDULES: Final = 30
 PASSES_MAX: Final = 500  # If the stored program passes so often with other variables, it no longer fails.
-PASSES_FACTOR: Final = 4  # A rare failure gets this many times the schedules that its stored counts call for.
 MEASURING_SHARE: Final = 0.35  # Today's build needs about twice as many schedules as the stored program.
 SPARE_TIME_FACTOR: Final = 1.5
+BUILDING_KINDS: Final = (Kind.GO_TEST, Kind.CARGO_TEST, Kind.NEXTEST)
 
 
 class Answer(StrEnum):
@@ -187,7 +189,7 @@ class Verifier:
     def run(self, scratch: Path, *, allow_code: bool) -> tuple[Verification, StressResult | None]:
         """Return the answer, and the result if the test ran. Raises CannotStress or ValueError."""
         finding, schedule = self._failure.finding, self._failure.schedule()
-        built = self._build(scratch)
+        built = self._build(self._command, scratch)
         if built is None:
             where = f" in {finding.group}" if finding.group else ""
             return self._answer(Answer.CANNOT_TELL, f"the command no longer has a test of this name{where}"), None
@@ -212,11 +214,13 @@ class Verifier:
         source = session.programs[0].tracks[0].source
         held = source.held if isinstance(source, Focus) else 0
         verification = self._answer_of_new_schedules(result, watch, baseline, needed, held)
+        if verification.answer is Answer.FIXED and (doubt := self._doubt_about_build(case, scratch)):
+            verification = self._answer(Answer.CANNOT_TELL, f"it did not recur, but {doubt}")
         measured = Rate() if baseline.unmeasured else baseline.rate
         verification = structs.replace(verification, schedules=result.schedules, held=held, measured=measured)
         return verification, first if first.findings and not result.findings else result
 
-    def _build(self, scratch: Path) -> tuple[Case, Program] | None:
+    def _build(self, command: Invocation, scratch: Path) -> tuple[Case, Program] | None:
         """Build the command, and return the case of the failure."""
         recipe = self._failure.recipe
         directory = os.path.realpath(Path(self._command.directory, recipe.test_directory))
@@ -226,7 +230,7 @@ class Verifier:
 
         together = not recipe.is_one_test
         suite = suite_of(
-            self._command, scratch, together=together, list_with=list_natively, progress=self._progress, wants=wants
+            command, scratch, together=together, list_with=list_natively, progress=self._progress, wants=wants
         )
         cases = [(case, program) for program in suite.programs for case in program.cases]
         group = self._todays_group(suite)
@@ -236,6 +240,24 @@ class Verifier:
         if not named:  # If the program cannot start or has not listed its tests, it is the only case.
             named = [(case, program) for case, program in cases if case.obstacle]
         return next(iter(named), None)
+
+    def _doubt_about_build(self, case: Case, scratch: Path) -> str:
+        """Return why today's variables may have changed the build, which the stored program cannot show.
+
+        Any variable can affect a build, so today's sources are also built with the stored values.
+        """
+        stored, today = self._failure.build_environment(), self._command.environment
+        changed = changed_variables(self._failure, today)
+        if not (stored and changed and kind_of(self._command) in BUILDING_KINDS):
+            return ""
+        restored = {name: value for name, value in today.items() if name not in changed}
+        restored |= {name: stored[name] for name in changed if name in stored}
+        program = _program_of(case)
+        with suppress(CannotStress), TemporaryDirectory(dir=scratch) as directory:
+            built = self._build(replace(self._command, environment=restored), Path(directory))
+            if built and _program_of(built[0]) == program:
+                return ""
+        return f"today's values of {listed(sorted(changed))} change its build; unset those variables"
 
     def _todays_group(self, suite: Suite) -> str:
         """Below a runner, a program had another group. Cargo's groups also change with the programs that it builds."""
@@ -261,7 +283,7 @@ class Verifier:
         discovered = Rate(finding.failed, finding.schedules)
         needed_by_counts = rates.schedules_needed_by_counts(discovered)
         variables = changed_variables(self._failure, self._command.environment)
-        passes_max = max(PASSES_MAX, PASSES_FACTOR * needed_by_counts) if variables else math.inf
+        passes_max = max(PASSES_MAX, needed_by_counts) if variables else math.inf
         try:
             measurement = Measurement(self._failure, variables, settings, self._progress, allow_code=allow_code)
             rate = measurement.run(passes_max)
@@ -348,6 +370,12 @@ class Verifier:
             return ""
         needed_now = f"a delay of {describe_delay(now.delay_ms)}" if now.delay_ms else "no delay"
         return f"; the failure needs {needed_now} now, and needed {describe_delay(before_ms)} before"
+
+
+def _program_of(case: Case) -> bytes:
+    """Return the content of a case's executable, or nothing if it was not built."""
+    path = Path(case.invocation.directory, case.invocation.arguments[0])
+    return path.read_bytes() if path.is_file() else b""
 
 
 def _naming_passed_tests(case: Case, finding: Finding) -> Case:

@@ -107,6 +107,7 @@ static void parse(int argc, char **argv) {
         {"spin_place", 1, NULL, 'q'},
         {"hold", 1, NULL, 'o'},
         {"ranking", 1, NULL, 'j'},
+        {"subtest", 1, NULL, 'J'},
         {"layer", 1, NULL, 'l'},
         {"stand_in", 1, NULL, 'N'},
         {"known_hash", 1, NULL, 'F'},
@@ -163,6 +164,7 @@ static void parse(int argc, char **argv) {
         case 'q': add_place_of_spin(optarg); break;
         case 'o': add_hold(optarg); break;
         case 'j': add_ranking(optarg); break;
+        case 'J': options.subtest = optarg; break;
         case 'l': add_layer(optarg); break;
         case 'N': options.stand_ins[options.stand_in_count++] = optarg; break;
         case 'F': options.known_hashes[options.known_hash_count++] = optarg; break;

@@ -35,6 +35,9 @@ SENTENCES: Final = {
     Cause.FAILS_ONLY_UNDER_ENGINE: (
         f"it passes without the engine, and failed in all {CONTROL_SCHEDULES} schedules without holds"
     ),
+    Cause.WHOLE_TEST_NOT_TRIED: (
+        "a subtest failed alone, and was not yet tried inside its whole test; raise --time-limit, or select only it"
+    ),
     Cause.NEIGHBOURS_NOT_TRIED: (
         "it fails alone, and the time ended before it ran with its neighbours; raise --time-limit, or select only it"
     ),

@@ -40,7 +40,7 @@ def result_of(
         cases += _cases_of(program, judged_program.cases, reported, end)
     validity = verdict_on(judged, ended_early=bool(problem))
     suite.leave_out("leak check", sum(track.omits_leak_check for one in programs for track in one.tracks))
-    notes = [*suite.notes, *_notes_on_limits(programs)]
+    notes = [*suite.notes, *_notes_on_limits(programs), *_notes_on_subtests(failures)]
     tracks = [one for program in programs for track in program.tracks for one in (track, *track.subtests)]
     least = _least_schedules(tracks) if end is End.USUAL else None
     lacks_schedules = least is not None and least < AMPLE_SCHEDULES
@@ -220,8 +220,8 @@ def _notes_on_failure(inquiry: Inquiry, judged: JudgedFailure) -> Iterator[str]:
     if hangs.is_cut(track.runner, suspect.first.run):
         usual = duration(track.durations.longest_s)
         yield f"the schedules that ended took at most {usual}; if it can need so much longer, set --timeout"
-    if track.is_subtest:
-        yield "this subtest ran alone; if it may rely on an earlier one, use --together"
+    if judged.evidence.in_whole_test is Seen.FAILED_ALIKE:
+        yield "this subtest ran alone, and then failed alike inside its whole test"
     alone = inquiry.track_alone
     if alone and alone.schedules and not alone.suspects and not alone.ran_no_test:
         yield f"alone, it passed {plural(alone.schedules, 'schedule')}"
@@ -236,6 +236,12 @@ def _notes_on_limits(programs: Sequence[ProgramTracks]) -> Iterator[str]:
             if limit := track.later_limit or (track.limit if is_whole else ""):
                 how = "run whole" if is_whole else "with delays"
                 yield f"{track.case.name}, {how}, met a limit of the engine: {limit}"
+
+
+def _notes_on_subtests(failures: Sequence[tuple[Inquiry, JudgedFailure]]) -> Iterator[str]:
+    dismissed = [inquiry for inquiry, judged in failures if judged.evidence.in_whole_test is Seen.PASSED]
+    if names := [inquiry.track.case.subtest for inquiry in dismissed if inquiry.suspect.in_whole_test]:
+        yield f"{listed(names)} failed alone, but not with the same holds inside the whole test"
 
 
 def _notes_on_whole_programs(programs: Sequence[ProgramTracks]) -> Iterator[str]:

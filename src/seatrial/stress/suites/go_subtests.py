@@ -1,22 +1,19 @@
-"""Selects the subtests of a large Go test alone, so that each gets holds from its own start."""
+"""Selects the subtests of a Go test alone, so that each gets holds from its own start."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final
 
 from seatrial.stress.suites import go_tests
 from seatrial.stress.suites.model import Case
 
-SUBTESTS_MIN: Final = 8
-
 
 def subtests_of(case: Case, names: Sequence[str]) -> list[Case]:
-    """Return a case for each direct subtest, if there are many below the case. `names` are those that have run."""
+    """Return a case for each direct subtest, if there are several below the case. `names` are those that have run."""
     below = dict.fromkeys(name for name in names if name.startswith(f"{case.title}/"))
-    if len(below) < SUBTESTS_MIN or len(go_tests.alternatives_of(go_tests.flag_of(case.invocation, "run"))) > 1:
+    if len(below) <= 1 or len(go_tests.alternatives_of(go_tests.flag_of(case.invocation, "run"))) > 1:
         return []
     if not go_tests.is_started_by_go(case.invocation.arguments) or not case.is_one_test:
         return []
@@ -30,4 +27,5 @@ def narrowed(case: Case, subtest: str) -> Case:
     levels = [f"^{re.escape(level)}$" for level in subtest.split("/")]
     deeper = go_tests.alternatives_of(go_tests.flag_of(case.invocation, "run"))[0][len(levels) :]
     arguments = [f"-test.run={'/'.join([*levels, *deeper])}", *go_tests.without_flags(case.invocation, "run")]
-    return replace(case, subtest=subtest, invocation=case.invocation.with_arguments(arguments))
+    whole_test = case.whole_test or case.invocation
+    return replace(case, subtest=subtest, whole_test=whole_test, invocation=case.invocation.with_arguments(arguments))

@@ -48,6 +48,7 @@ class Case:
         group: The package or test target, or "" for a command that is run whole.
         is_one_test: Whether the invocation selects exactly one test, which has the case's name.
         subtest: The full name of the only subtest of that test that it selects, if any.
+        whole_test: With a `subtest`, the invocation that runs the other subtests too.
         own_timeout_s: The virtual time after which the program reports a timeout itself.
         tools_timeout_s: The virtual time after which the test tool would end the program.
         obstacle: Why it cannot run, if that is known beforehand.
@@ -59,6 +60,7 @@ class Case:
     invocation: Invocation
     is_one_test: bool = False
     subtest: str = ""
+    whole_test: Invocation | None = None
     own_timeout_s: float | None = None
     tools_timeout_s: float | None = None
     obstacle: Doubt | None = None

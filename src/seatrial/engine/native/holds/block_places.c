@@ -70,7 +70,7 @@ void plan_blocks(Program *program, u64 hash, const char *path) {
 
 /* Called before each turn of a thread. */
 void wake_dormant_blocks(const Thread *t) {
-    if (!dormant.count || !t->process->code || !could_be_overtaken(t)) return;
+    if (!dormant.count || !t->process->code || !counts_visits_of(t)) return;
     while (dormant.count) rearm(dormant.blocks[--dormant.count]);
 }
 
@@ -93,7 +93,7 @@ bool visit_planned_block(Thread *t, Block *block) {
     bool is_resuming = t->resumes_at == block;
     if (is_resuming) t->resumes_at = NULL;
     if (block->disarmed) return false;
-    if (!is_resuming && !could_be_overtaken(t)) {
+    if (!is_resuming && !counts_visits_of(t)) {
         make_dormant(block);
         return false;
     }

@@ -91,7 +91,8 @@ bool hold_at_call(Thread *t, bool has_returned) {
     long number = t->call.number;
     if (!is_command()) return false;
     note_caller(t);
-    if (number < 0 || number >= CALLS || !could_be_overtaken(t)) return false;
+    if (!has_returned) follow_subtests(t);
+    if (number < 0 || number >= CALLS || !counts_visits_of(t)) return false;
     if (may_await_another(t)) note_concurrency();
     if (!has_returned) t->call.object = find_object(t);
     Object *object = t->call.object;

@@ -140,7 +140,7 @@ void cue_call(Thread *t);
 extern Hold *listed_holds;
 extern size_t listed_count;
 bool add_planned_hold(const char *text);
-bool could_be_overtaken(const Thread *t);
+bool counts_visits_of(const Thread *t);
 bool may_await_another(const Thread *t);
 void note_concurrency(void);
 void note_caller(const Thread *t);
@@ -157,6 +157,10 @@ void plan_blocks(Program *program, u64 hash, const char *path);
 void wake_dormant_blocks(const Thread *t);
 bool visit_planned_block(Thread *t, Block *block);
 void report_block_visits(void);
+
+/* subtests.c */
+void follow_subtests(const Thread *t);
+bool is_other_subtest_running(void);
 
 /* call_places.c */
 bool hold_at_call(Thread *t, bool has_returned);

@@ -43,11 +43,15 @@ static bool could_overtake(const Thread *other, const Thread *t) {
     return !awaits_child || other->process == t->process;
 }
 
-bool could_be_overtaken(const Thread *t) {
+static bool could_be_overtaken(const Thread *t) {
     EACH_THREAD(other) {
         if (could_overtake(other, t)) return true;
     }
     return false;
+}
+
+bool counts_visits_of(const Thread *t) {
+    return !is_other_subtest_running() && could_be_overtaken(t);
 }
 
 /* Some threads exist in every test. Go's count only if it starts a goroutine, or accepts a connection in one. */

@@ -4,9 +4,10 @@
  * 2. A task is held at each ranked place, for a range of the visits to that place.
  * 3. When no thread can run, the hold of the highest rank ends (hurrying.c). The task of the lowest rank is therefore
  *    late at all of its places, and the chance of a failure does not depend on the number of places.
- * 4. Threads can keep each other busy until a hold runs out. That is costly, and brings timers nearer, so the ranking
+ * 4. In lockstep, a hold's rank depends on its age instead, so all tasks check something before any of them acts.
+ * 5. Threads can keep each other busy until a hold runs out. That is costly, and brings timers nearer, so the ranking
  *    ends if it happens often.
- * 5. Each hold is reported as it begins. The list of these holds gives the same run without a ranking.
+ * 6. Each hold is reported as it begins. The list of these holds gives the same run without a ranking.
  */
 #include "holds/holds.h"
 
@@ -20,14 +21,14 @@ enum { G_SELF = 9, G_FIRST_STATUS = 18, G_LAST_STATUS = 19 /* in Go 1.23 and 1.2
 enum { G_RUNNING = 2, G_IN_CALL = 3, G_SCANNED = 0x1000 };
 
 static struct {
-    u64 seed, is_reversed, period, first_visit, last_visit;
+    u64 seed, is_reversed, period, spread, first_visit, last_visit;
 } ranking; /* as in schedules.py */
 static u64 drawn_count, busy_periods, busy_until;
 
-/* Parse "SEED IS_REVERSED PERIOD FIRST_VISIT LAST_VISIT". */
+/* Parse "SEED IS_REVERSED PERIOD SPREAD FIRST_VISIT LAST_VISIT". */
 bool set_ranking(const char *text) {
-    return sscanf(text, "%lu %lu %lu %lu %lu", &ranking.seed, &ranking.is_reversed, &ranking.period,
-                  &ranking.first_visit, &ranking.last_visit) == 5;
+    return sscanf(text, "%lu %lu %lu %lu %lu %lu", &ranking.seed, &ranking.is_reversed, &ranking.period,
+                  &ranking.spread, &ranking.first_visit, &ranking.last_visit) == 6;
 }
 
 /* Return the last visit to a ranked place at which a task can still be held, or 0. */
@@ -70,10 +71,15 @@ static u64 rank_of(const Thread *t) {
     return ranking.is_reversed ? RANK_MAX - rank : 1 + rank;
 }
 
+static u64 rank_in_lockstep(void) {
+    return RANK_MAX - drawn_count - number_for(0, drawn_count) % ranking.spread;
+}
+
 /* Fill in the hold for a visit to a ranked place. Return false if the task passes freely. */
 bool draw_ranked_hold(const Thread *t, const Place *place, u64 visit, Hold *hold) {
     if (visit < ranking.first_visit || visit > last_ranked_visit() || !may_await_another(t)) return false;
     drawn_count++;
-    *hold = (Hold){.place = *place, .visit = visit, .duration = DURATION_NS, .rank = rank_of(t)};
+    u64 rank = ranking.spread ? rank_in_lockstep() : rank_of(t);
+    *hold = (Hold){.place = *place, .visit = visit, .duration = DURATION_NS, .rank = rank};
     return true;
 }
