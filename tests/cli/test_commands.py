@@ -182,8 +182,8 @@ def test_python_without_assertions_is_refused() -> None:
         (["sim", "--level", "core", "--seeds", "1000000"], "1,000,000 seeds"),
         (["sim", "--seeds", "1000000"], "1,000,000 seeds"),
         (["sim", "--level", "core", "--mutant", "all"], "found"),
-        (["run", "--env", "sim", "--duration", "1h", "--seed", "7"], "under load"),
-        (["run", "--nodes", "1", "--duration", "1h", "--seed", "7"], "under load"),
+        (["run", "--faults", "none", "--env", "sim", "--duration", "1h", "--seed", "7"], "under load"),
+        (["run", "--faults", "none", "--nodes", "1", "--duration", "1h", "--seed", "7"], "under load"),
     ],
     ids=lambda value: " ".join(value) if isinstance(value, list) else None,
 )

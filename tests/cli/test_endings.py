@@ -190,7 +190,8 @@ for index in range(100):
 def begun(directory: Path, *arguments: str) -> subprocess.Popen[str]:
     """A run that has some operations in its history."""
     process = subprocess.Popen(
-        [*LAUNCH, "run", "--workload", "kv", "--duration", "1h", "--seed", "1", "--out", "my run", *arguments],
+        [*LAUNCH, "run", "--faults", "none", "--workload", "kv", "--duration", "1h", "--seed", "1", "--out", "my run",
+         *arguments],
         cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.default_int_handler),  # not ignored, as by nohup
     )  # fmt: skip

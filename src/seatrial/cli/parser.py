@@ -151,7 +151,7 @@ def run(
         Option(
             help="How the request rate changes: steady keeps it constant; varied adds bursts and quiet periods "
             "around faults; bursts sends requests only around faults. "
-            "Default: varied with --faults."
+            "Default: varied with generated faults."
         ),
     ] = None,
     consistency: Annotated[
@@ -168,7 +168,8 @@ def run(
         str | None,
         Option(
             help="Comma-separated names from `seatrial list faults`, or all, or none. all,-kill leaves one out. "
-            "Default: none."
+            "Default: kill, partition, power-failure and pause, as far as they suit the system and the duration; none "
+            "with a trial file, --plan or --upgrade-from."
         ),
     ] = None,
     fault_duration: Annotated[
@@ -268,7 +269,7 @@ def run(
         stored = read(path)
         for warning in Trial.warnings_about(path):
             print(printable_line(f"warning: {warning}"), file=sys.stderr, flush=True)
-    trial = resolve(changes, stored, system_binary, upgrade_from)
+    trial = resolve(changes, stored, system_binary, upgrade_from, picks_faults=True)
     if until is not None and not dry_run:
         from seatrial.cli.debug_command import until_command
 

@@ -62,6 +62,7 @@ def describe(directory, habits="", more=""):
 
 def run(file, capsys, *options):
     arguments = ["--system", str(file), "--rate", "30", "--seed", "1", "--convergence-timeout", "5s", "--json"]
+    arguments += ["--faults", "none"]
     run_arguments(["run", *arguments, "--out", str(file.with_name("run")), *(options or ("--duration", "1s"))])
     return json.loads(capsys.readouterr().out)
 

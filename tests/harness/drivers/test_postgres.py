@@ -87,6 +87,7 @@ def anomalies_of(directory: Path, *arguments: str) -> set[str]:
     if missing := next(entry.unavailable for entry in systems() if entry.name == "postgres"):
         pytest.skip(missing)
     argv = [*warm.SEATRIAL, "run", "--system", "postgres", "--seed", "1", "--rate", "50", "--json", *arguments]
+    argv += ["--faults", "none"]
     done = warm.run(argv, cwd=directory, timeout=280)
     assert done.returncode in (0, 1), done.stdout + done.stderr
     return {anomaly["name"] for checker in json.loads(done.stdout)["checkers"] for anomaly in checker["anomalies"]}

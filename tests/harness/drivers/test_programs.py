@@ -107,7 +107,7 @@ def test_the_users_build_runs_and_the_verdict_names_it(tmp_path, capsys):
     build = script(
         tmp_path / "my etcd", f'[ "$1" = --version ] && echo 3.99.0-dev && exit; : > {tmp_path}/ran\nexec {etcd} "$@"'
     )
-    run = ["--nodes", "1", "--workload", "set", "--duration", "1s", "--out", str(tmp_path / "run")]
+    run = ["--faults", "none", "--nodes", "1", "--workload", "set", "--duration", "1s", "--out", str(tmp_path / "run")]
     for arguments in (["run", "--system", "etcd", "--system-binary", str(build), *run], ["check", run[-1]]):
         run_arguments([*arguments, "--json"])
         verdict = json.loads(capsys.readouterr().out)

@@ -33,7 +33,7 @@ def ran() -> Iterator[Ran]:
 
     def run(directory: Path, *words: str) -> tuple[int, dict[str, Any], str]:
         options = ("--env", "sim", "--duration", "3s", "--seed", "4", "--json", "--out", directory / "run")
-        done = in_process.run(directory, "run", *options, *words)
+        done = in_process.run(directory, "run", "--faults", "none", *options, *words)
         return done.returncode, json.loads(done.stdout or "{}"), done.stderr
 
     with in_process.one_zygote():
@@ -131,7 +131,9 @@ def test_what_goes_wrong_in_a_users_file_is_unknown_and_names_its_line(
 @pytest.mark.full
 def test_the_workload_kv_drives_a_users_blocking_client_on_real_processes(tmp_path: Path) -> None:
     words = ["--workload", "kv", "--client", f"{BROUGHT}:Registers", "--duration", "2s", "--seed", "1", "--out", "run"]
-    done = warm.run([*warm.SEATRIAL, "run", "--nodes", "1", "--rate", "50", *words], cwd=tmp_path, timeout=110)
+    done = warm.run(
+        [*warm.SEATRIAL, "run", "--faults", "none", "--nodes", "1", "--rate", "50", *words], cwd=tmp_path, timeout=110
+    )
     assert done.returncode == 0, done.stderr
 
 

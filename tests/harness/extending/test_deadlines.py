@@ -61,7 +61,7 @@ def littered(directory, command, *words):
 @pytest.mark.full
 def test_tasks_and_threads_that_never_end_do_not_keep_a_run_from_its_verdict(tmp_path):
     words = ("--workload", "kv", "--client", f"{STUBBORN}:InMemory", "--duration", "1s", "--out", "run", "--json")
-    done = littered(tmp_path, "run", *words)
+    done = littered(tmp_path, "run", "--faults", "none", *words)
     assert (done.returncode, json.loads(done.stdout)["validity"]) == (0, "VALID"), done.stderr
     assert "reconnecting" in done.stderr
     assert f"deaf() running at {STUBBORN}" in (tmp_path / "run/log.txt").read_text()

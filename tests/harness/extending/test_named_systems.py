@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.external]
 def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
     if missing := next(entry.unavailable for entry in systems() if entry.name == system):
         pytest.skip(str(missing))
-    command = [*warm.SEATRIAL, "run", "--system", system, "--seed", "1", *words]
+    command = [*warm.SEATRIAL, "run", "--faults", "none", "--system", system, "--seed", "1", *words]
     done = warm.run(command, cwd=directory, timeout=400)
     return done.returncode, done.stdout + done.stderr
 

@@ -40,7 +40,7 @@ def verdict(
     directory: Path, system: str, client: str, *words: str, workload: str = "kv"
 ) -> subprocess.CompletedProcess[str]:
     options = ["--system", system, "--workload", workload, "--client", client, "--seed", "1", "--rate", "60"]
-    command = [*warm.SEATRIAL, "run", *options, *words]
+    command = [*warm.SEATRIAL, "run", "--faults", "none", *options, *words]
     environment = {**os.environ, "PATH": PATH}
     return warm.run(command, cwd=directory, env=environment, timeout=110)
 

@@ -147,7 +147,9 @@ def test_a_varied_load_pauses_and_bursts_and_a_steady_one_does_neither(tmp_path)
 @pytest.mark.slow
 @pytest.mark.full
 def test_padded_values_reach_the_disk_and_the_history_has_the_numbers(tmp_path):
-    history = run(tmp_path, "--nodes 1 --workload kv,log --duration 1s --clients 3 --rate max --value-size 1KiB")
+    history = run(
+        tmp_path, "--faults none --nodes 1 --workload kv,log --duration 1s --clients 3 --rate max --value-size 1KiB"
+    )
     for f in ("write", "append"):
         assert {type(op["value"]) for op in history if op["f"] == f and op["type"] == "invoke"} == {int}
     assert {type(op["value"]) for op in history if op["f"] == "read" and "value" in op} == {int}

@@ -87,7 +87,7 @@ def test_ids_from_the_timestamp_oracle_are_unique():
 def test_a_run_reports_its_messages_per_operation(tmp_path):
     system = f"maelstrom:{sys.executable} -IS {NODE} unique-ids lin-tso"
     options = ["--system", system, "--workload", "unique-ids", "--nodes", "1", "--duration", "1s", "--out", tmp_path]
-    done = warm.run([*warm.SEATRIAL, "run", *options])
+    done = warm.run([*warm.SEATRIAL, "run", "--faults", "none", *options])
     assert "2 messages per operation" in done.stdout, done.stdout + done.stderr
 
 

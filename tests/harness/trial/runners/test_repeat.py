@@ -21,7 +21,7 @@ from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
 
 ROOT = Path(__file__).parents[4]
-RUN = [*warm.SEATRIAL, "run", "--nodes", "1", "--workload", "kv", "--seed", "4", "--out", "runs"]
+RUN = [*warm.SEATRIAL, "run", "--faults", "none", "--nodes", "1", "--workload", "kv", "--seed", "4", "--out", "runs"]
 BY_SEED = """
 import os
 from seatrial.api import Anomaly

@@ -126,7 +126,7 @@ class Registers(Client):
         pass
 """)
     words = ["--workload", "kv", "--client", f"{tmp_path}/lying.py:Registers", "--duration", duration, "--rate", "30"]
-    words += ["--nodes", "1"]
+    words += ["--nodes", "1", "--faults", "none"]
     status, verdict = run(tmp_path / "run", *words, *(["--keep-going"] if goes_on else []), timeout=120)
     assert (status, verdict["validity"]) == (1, "INVALID")
     (assumptions,) = [checker for checker in verdict["checkers"] if checker["checker"] == "assumptions"]
@@ -149,7 +149,7 @@ class Stream(Client):
         assert not Stream.used
 """)
     words = ["--workload", "stream", "--client", f"{tmp_path}/broken.py:Stream", "--nodes", "1", "--duration", "150s"]
-    status, verdict = run(tmp_path / "run", *words, "--rate", "20")
+    status, verdict = run(tmp_path / "run", *words, "--rate", "20", "--faults", "none")
     assert status == 1
     assert "final reads of stream got no response" in json.dumps(verdict)
     tries = [begun for begun, _ in RunDirectory(tmp_path / "run").load_history().pairs() if begun.f == "final-read"]
@@ -180,7 +180,9 @@ class Registers(Client):
 """)
     command = [*warm.SEATRIAL, "run", "--env", environment, "--workload", "kv", "--client", "mine.py:Registers"]
     command += ["--nodes", "1", "--rate", "20"]
-    done = warm.run([*command, "--duration", "1s", "--seed", "1", "--out", "run"], cwd=tmp_path, timeout=100)
+    done = warm.run(
+        [*command, "--faults", "none", "--duration", "1s", "--seed", "1", "--out", "run"], cwd=tmp_path, timeout=100
+    )
     assert "reconnecting" not in done.stdout + done.stderr
     logged = (tmp_path / "run" / "log.txt").read_text()
     assert "ERROR library: reconnecting\nTraceback" in logged and "OSError: connection lost" in logged
@@ -221,7 +223,7 @@ def test_an_etcd_without_the_bug_is_valid(tmp_path: Path) -> None:
 
 @pytest.mark.full
 def test_a_stored_trial_runs_again_and_its_history_can_be_checked_again(tmp_path: Path) -> None:
-    options = "--workload kv --nodes 1 --rate 20 --duration 1s --seed 3"
+    options = "--workload kv --faults none --nodes 1 --rate 20 --duration 1s --seed 3"
     status, first = run(tmp_path / "first", *options.split())
     assert status == 0, why(first)
     command = [
@@ -308,7 +310,7 @@ def test_a_crash_at_the_first_request_of_a_declared_operation_is_a_finding(tmp_p
         operations.show = { path = "/tables/{key}" }
     """)
     options = ["--system", str(tmp_path / "s.toml"), "--nodes", "1", "--workload", "operations", "--duration", "1s"]
-    status, verdict = run(tmp_path / "run", *options)
+    status, verdict = run(tmp_path / "run", "--faults", "none", *options)
     signature = verdict["problems"][0]["signature"]
     assert (status, signature["anomaly"]) == (1, "process-crashed")
     assert verdict["doubts"][0]["caused_by"] == signature

@@ -73,6 +73,8 @@ def test_a_machine_without_a_c_compiler_simulates_too(tmp_path: Path) -> None:
         "sim",
         "--workload",
         "log",
+        "--faults",
+        "none",
         "--duration",
         "4s",
         "--seed",
@@ -116,7 +118,9 @@ class Registers(Client):
         pass
 """)
     words = ("--env", "sim", "--workload", "kv", "--client", f"{client}:Registers", "--duration", "1s")
-    told = in_process.run(tmp_path, "run", "--nodes", 1, "--seed", 1, *words, "--json", "--out", tmp_path / "run")
+    told = in_process.run(
+        tmp_path, "run", "--faults", "none", "--nodes", 1, "--seed", 1, *words, "--json", "--out", tmp_path / "run"
+    )
     assert told.returncode == 2
     reasons = [checker["reason"] for checker in json.loads(told.stdout)["checkers"]]
     assert any(

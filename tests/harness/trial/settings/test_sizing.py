@@ -72,6 +72,30 @@ def test_the_range_is_stored_and_is_part_of_the_replay_command(slow_system, tmp_
     assert parse_duration_range(words[words.index("--fault-duration") + 1]) == trial.fault_duration_s == (0.2, 24)
 
 
+@pytest.mark.parametrize(
+    ("options", "file", "faults"),
+    [
+        ({}, None, ("kill", "partition", "power-failure", "pause")),
+        ({"nodes": 1}, None, ("kill", "power-failure", "pause")),
+        ({"duration_s": 1.0}, None, ("kill",)),
+        ({"faults": ("none",)}, None, ()),
+        ({"plan": ({"kind": "pause", "target": "one", "at_us": 1, "duration_us": 1},)}, None, ()),
+        ({}, {}, ()),
+    ],
+)
+def test_a_run_gets_faults_unless_it_says_which_it_has(options, file, faults):
+    assert resolve({"seed": 1, **options}, file, picks_faults=True).faults == faults
+
+
+def test_the_replay_of_a_run_without_faults_gets_none(tmp_path):
+    assert "--faults none" in resolve({"faults": ("none",)}).command(tmp_path / "trial.toml")
+
+
+@pytest.mark.parametrize(("level", "workloads"), [("eventual", ("kv", "set")), ("linearizable", ("kv",))])
+def test_a_weak_level_also_gets_keys_that_are_written_once(level, workloads, slow_system):
+    assert resolve({"system": slow_system, "consistency": level}).workloads == workloads
+
+
 def test_each_seed_picks_its_tunables_and_a_stored_trial_keeps_them(slow_system, tmp_path):
     trial = resolve({"system": slow_system, "faults": ("kill",), "seed": 1})
     assert {resolve({"seed": seed}, asdict(trial)).tunables["segment"] for seed in range(20)} == {"1", "2", "3"}

@@ -95,7 +95,21 @@ def test_a_trial_takes_its_files_to_the_workers_and_what_failed_comes_back(clust
         "from seatrial.api import Anomaly\ndef never(run):\n    yield Anomaly(name='mine', message='no')\n"
     )
     _until_there(cluster, 1)
-    words = ["run", "--nodes", "1", "--workload", "kv", "--checker", "mine.py:never", "--duration", "1s", "--seed", "4"]
+    words = [
+        "run",
+        "--faults",
+        "none",
+        "--nodes",
+        "1",
+        "--workload",
+        "kv",
+        "--checker",
+        "mine.py:never",
+        "--duration",
+        "1s",
+        "--seed",
+        "4",
+    ]
     assert run_arguments([*words, "--repeat", "1", "--on", cluster.address, "--out", "runs", "--json"]) == 1
     (run,) = json.loads(capsys.readouterr().out)["runs"]
     assert run["anomalies"] == [{"name": "mine", "message": "no"}]

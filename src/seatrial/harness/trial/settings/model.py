@@ -300,8 +300,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         # The engine's recording is beside the file.
         if has_script or self.runs_in.has_engine:
             return shlex.join(["seatrial", "run", str(stored)])
+        always_given = ("system", "workloads", "faults", "duration_s", "seed")
         # A value is omitted if the resolver would give it anyway.
-        implied = msgspec.structs.asdict(Trial()) | dict.fromkeys(("system", "workloads", "duration_s", "seed"))
+        implied = msgspec.structs.asdict(Trial()) | dict.fromkeys(always_given)
         if self.version:  # A driver may prefer another environment for some versions.
             implied["environment"] = None
         values = msgspec.structs.asdict(self)

@@ -12,10 +12,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from seatrial.checkers.weak_registers import REGISTER_LEVELS
+from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.env import fresh_seed
 from seatrial.fault_traits import Trait
-from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver
+from seatrial.harness.cluster.driver import DRIVER_NEEDS, TOTAL_CRASHES, Driver
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.cluster.survival import objection_on_only_node
 from seatrial.harness.drivers import older_build
@@ -28,12 +28,20 @@ from seatrial.harness.faults.registry import by_name as fault_by_name
 from seatrial.harness.faults.targets import qualified
 from seatrial.harness.trial.settings.model import FORMAT, BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
-from seatrial.harness.trial.settings.sizing import declared_workloads, setting_of, tuned, with_fitted_durations
+from seatrial.harness.trial.settings.sizing import (
+    declared_workloads,
+    has_time_for_faults,
+    setting_of,
+    tuned,
+    with_fitted_durations,
+)
 from seatrial.harness.workloads.user_client import Client
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
 
 EXACT_RATE = 20.0  # The default under the engine, where requests cost most of the CPU time.
+WEAK_LEVELS = frozenset(REGISTER_LEVELS) - {LINEARIZABLE}
+DEFAULT_FAULTS = ("kill", "partition", "power-failure", "pause")  # A short run omits the last ones.
 
 
 def resolve(
@@ -41,11 +49,14 @@ def resolve(
     file: Mapping[str, Any] | None = None,
     binary: Path | None = None,
     upgrade_from: str | None = None,
+    *,
+    picks_faults: bool = False,
 ) -> Trial:
     """Return the trial to run. Both arguments hold fields of `Trial`, and the options override the file.
 
     The default seed of a file is 0 instead of a new one. `binary` is the user's build of the system, and
-    `upgrade_from` the older one. Raises BadTrial.
+    `upgrade_from` the older one. With `picks_faults`, a request without a file, faults, a plan or an older build gets
+    the default faults. Raises BadTrial.
     """
     try:
         fields = {"seed": fresh_seed()} if file is None else file
@@ -53,6 +64,8 @@ def resolve(
         if upgrade_from is not None:
             request["options"] = _with_older_build(request, upgrade_from)
         trial = _with_absolute_path(_with_program(Trial(**request), options, binary))
+        if picks_faults and file is None and upgrade_from is None and not {"faults", "plan"} & request.keys():
+            trial = replace(trial, faults=_default_faults(trial, request))
         return _with_defaults(trial, request, _with_absolute_path(Trial(**fields)))
     except ValueError as error:
         raise BadTrial(str(error)) from error
@@ -82,6 +95,20 @@ def _with_absolute_path(trial: Trial) -> Trial:
     if plugins.suffix_of(trial.system) not in plugins.SYSTEM_SUFFIXES:
         return trial
     return replace(trial, system=str(Path(trial.system).expanduser().absolute()))
+
+
+def _default_faults(trial: Trial, request: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the `DEFAULT_FAULTS` that suit the system, as far as each of them fits into a requested duration."""
+    driver = systems.by_name(trial.system, trial.version, trial.options)
+    trial = _with_defaults_of(driver, replace(trial, faults=(ALL_KINDS,)), request)
+    # A system that does not claim to survive a crash may keep its data only in memory.
+    unclaimed = set(TOTAL_CRASHES).difference(driver.survives_on_all_nodes)
+    faults = tuple(kind for kind in DEFAULT_FAULTS if kind in trial.faults and kind not in unclaimed)
+    while (
+        "duration_s" in request and len(faults) > 1 and not has_time_for_faults(replace(trial, faults=faults), driver)
+    ):
+        faults = faults[:-1]
+    return faults
 
 
 def _with_defaults(trial: Trial, request: Mapping[str, Any], from_file: Trial) -> Trial:
@@ -139,7 +166,11 @@ def _with_defaults_of(driver: Driver, trial: Trial, request: Mapping[str, Any]) 
     faults = _expanded_faults(trial, driver)
     if driver.older_build and not trial.plan and not any(name.partition(":")[0] == "upgrade" for name in faults):
         faults = (*faults, "upgrade")
-    return replace(trial, faults=faults, consistency=trial.consistency or _declared_register_level(driver, trial))
+    trial = replace(trial, faults=faults, consistency=trial.consistency or _declared_register_level(driver, trial))
+    if "workloads" not in request and trial.workloads == ("kv",) and trial.consistency in WEAK_LEVELS:
+        # At such a level, a read may miss a write that a later one overwrites. A key that is written once shows a loss.
+        trial = replace(trial, workloads=("kv", "set"))
+    return trial
 
 
 def _declared_register_level(driver: Driver, trial: Trial) -> str | None:

@@ -187,6 +187,11 @@ def with_fitted_durations(trial: Trial, driver: Driver, *, may_grow: bool) -> Tr
     return next(fitting, candidates[-1])
 
 
+def has_time_for_faults(trial: Trial, driver: Driver) -> bool:
+    """Return whether the trial is long enough to inject each of its kinds of fault once."""
+    return _needed_s(with_fitted_durations(trial, driver, may_grow=False), driver, Rank.FIRST) <= trial.duration_s
+
+
 def _duration_ranges(trial: Trial, driver: Driver) -> list[tuple[float, float] | None]:
     """Return the possible values of `fault_duration_s`, the longest first."""
     if trial.fault_duration_s is not None:

@@ -97,7 +97,7 @@ SETTINGS: Final = (
     Setting("load_shape", "load-shape"),
     Setting("client", "client"),
     Setting("consistency", "consistency"),
-    Setting("faults", "faults", words, ",".join),
+    Setting("faults", "faults", words, lambda faults: ",".join(faults) or "none"),
     Setting(
         "fault_duration_s",
         "fault-duration",

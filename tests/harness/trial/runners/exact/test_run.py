@@ -88,7 +88,19 @@ def test_what_cannot_be_done_is_refused_with_the_reason(arguments, message, tmp_
 
 def test_an_image_is_refused_before_it_is_fetched(tmp_path):
     (tmp_path / "store.toml").write_text('name = "store"\nimage = "no-such-image"\nports = { peer = 7000 }\n')
-    done = seatrial(tmp_path, "--env", "exact", "--system", "store.toml", "--workload", "kv", "--client", "exec:true")
+    done = seatrial(
+        tmp_path,
+        "--faults",
+        "none",
+        "--env",
+        "exact",
+        "--system",
+        "store.toml",
+        "--workload",
+        "kv",
+        "--client",
+        "exec:true",
+    )
     assert done.returncode == 64
     assert "cannot run images or Compose projects" in done.stderr
 
