@@ -8,6 +8,9 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Collection
 from dataclasses import KW_ONLY, dataclass
+from typing import Final
+
+ENDLESS_S: Final = 600.0  # A request or a stop that takes this long never ends. Only virtual time affords the wait.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

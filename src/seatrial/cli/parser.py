@@ -622,9 +622,9 @@ def doctor(
 ) -> int:
     """Report which environments and faults work on this host, or check the description of a system.
 
-    With --system, start the cluster, observe how it behaves, and exit with 0 if a short trial without faults is VALID.
-    Even before that trial, it may kill and restart the nodes that it has started.
-    The checklist of plain scenarios follows that trial. It can take five minutes, and does not change the exit status.
+    With --system, start the cluster, observe how it behaves, and run a short trial without faults. Even before that
+    trial, it may kill and restart the nodes that it has started. The checklist of plain scenarios follows, and can take
+    five minutes. The exit status is 0 if all of that passed, 1 if a check failed, and 2 for any other problem.
 
     Example:
 

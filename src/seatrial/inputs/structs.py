@@ -68,6 +68,8 @@ def _names_at(kind: type[Any], place: str) -> tuple[str, ...]:
     here = _without_none(here)
     if isinstance(here, inspect.StructType):
         return tuple(field.encode_name for field in here.fields)
+    if isinstance(here, inspect.EnumType):
+        return tuple(str(member.value) for member in here.cls)
     return tuple(map(str, here.values)) if isinstance(here, inspect.LiteralType) else ()
 
 

@@ -10,7 +10,8 @@ def test_a_ready_system_is_searched_next_with_the_same_options():
         format_ending("store", OPTIONS, {"problem": [], "bug": ["a", "b"]}).replace("\n" + " " * 12, " ").splitlines()
     )
     assert step == "next        seatrial search --system 'my store.toml' --option batch=4 --time-limit 10m -x"
-    assert verdict == "READY       my store.toml is ready for a trial, but it failed 2 items of the checklist"
+    assert verdict == "INVALID     my store.toml is ready for a trial, but it failed 2 checks"
+    assert format_ending("store", OPTIONS, {"problem": []}).splitlines()[-1].startswith("READY")
 
 
 def test_a_system_with_a_problem_is_examined_again():

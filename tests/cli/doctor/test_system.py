@@ -95,9 +95,9 @@ def doctor(file, capsys):
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_a_sound_description_is_ready(tmp_path, capsys):
+def test_a_right_description_is_ready_and_a_failed_item_gives_the_status_1(tmp_path, capsys):
     status, report = doctor(describe(tmp_path, more="witnesses = [2]"), capsys)
-    assert (status, report["problem"]) == (0, [])
+    assert (status, report["ready"]) == (1, True)
     (on_witness,) = report["note"]
     assert on_witness.startswith("not tested: whether node 2 has joined")
     assert "store.py" in report["command"][1] and "id = 2" in report["file"][1]
@@ -207,14 +207,14 @@ def test_a_node_that_neither_serves_nor_talks_is_no_follower(tmp_path, capsys):
 @pytest.mark.full
 def test_a_crash_without_a_fault_is_a_probable_bug(tmp_path, capsys):
     status, report = doctor(describe(tmp_path, "crash"), capsys)
-    assert status == 2
+    assert status == 1
     assert report["bug"][0].startswith("probably a bug") and "status 3" in report["bug"][0]
 
 
 @pytest.mark.slow
 @pytest.mark.full
 def test_each_wait_is_announced_even_if_the_cluster_then_fails(tmp_path, capsys):
-    assert run_arguments(["doctor", "--system", describe(tmp_path, "crash"), "--nodes", "2", "--workload", "set"]) == 2
+    assert run_arguments(["doctor", "--system", describe(tmp_path, "crash"), "--nodes", "2", "--workload", "set"]) == 1
     lines = [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
     waits = [line for line in lines if line.startswith("waiting for")]
     assert waits[0] == "waiting for the nodes to become ready" and "the workload set" in waits[-1]

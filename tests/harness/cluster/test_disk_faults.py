@@ -31,7 +31,7 @@ from seatrial.harness.environments.local.linux.seccomp_exec import SYNCS, WRITES
 from seatrial.harness.environments.local.machine_faults import needed_at_start
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.base import injected
-from seatrial.harness.faults.machine import DelayCall, FailCall, ShortWrite
+from seatrial.harness.faults.machine import DelayCall, DiskFull, FailCall, ShortWrite
 from seatrial.harness.scripted.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
@@ -271,6 +271,19 @@ def test_a_node_is_as_it_was_after_it_was_held() -> None:
         assert "TracerPid:\t0\n" in status and "SigBlk:\t0000000000000000\n" in status
 
     with_nodes(scenario)
+
+
+def test_a_full_disk_excuses_only_the_nodes_that_met_it_and_no_segfault() -> None:
+    async def scenario(cluster: ProcessCluster) -> None:
+        async with injected(DiskFull(), cluster, cluster.nodes, Rng(1)) as injection:
+            assert await put(cluster, 1) and await put(cluster, 2)
+            for node, number in zip(cluster.nodes, (signal.SIGUSR1, signal.SIGSEGV, signal.SIGUSR1), strict=True):
+                os.kill(cluster.node_state(node).pid, number)
+            await eventually(lambda: len(cluster.unexpected_exits) == 3, timeout=30)
+        assert sorted(crash.node for crash in cluster.crashes()) == [2, 3]
+        assert injection.evidence["unaffected_nodes"] == [3]
+
+    with_nodes(scenario, nodes=3)
 
 
 @pytest.mark.full

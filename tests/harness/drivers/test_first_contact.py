@@ -150,7 +150,7 @@ def test_doctor_names_an_error_in_a_successful_response(tmp_path, capsys):
 @pytest.mark.full
 def test_a_system_is_not_ready_if_a_run_without_faults_is_invalid(tmp_path, capsys):
     status, report = doctor(describe(tmp_path, "stale", JSON_CLIENT), capsys, "--nodes", "2")
-    assert status == 2 and "is INVALID" in report["problem"][0]
+    assert status == 1 and "is INVALID" in report["problem"][0]
     assert Path(report["report"][0]).exists()
 
 

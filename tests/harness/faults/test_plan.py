@@ -134,10 +134,11 @@ GOOD = {"at_us": 1, "duration_us": 1, "kind": "kill", "target": "one"}
         ({"duration_us": 0.5}, r"duration_us must be a whole number of microseconds, not 0\.5"),
         ({"settings": "fast"}, "settings must be a table, not 'fast'"),
         ({"target": []}, r"there is no target \[\]"),
-        ({"kind": "flapping", "settings": {"period_ms": 0}}, r"flapping: Expected `int` >= 1 - at `\$.period_ms`"),
-        ({"kind": "cpu", "settings": {"share": 5}}, "cpu: Expected `float` < 1"),
-        ({"kind": "slow-disk", "settings": {"delay_ms": float("nan")}}, "slow-disk: Expected `float` >= 0"),
-        ({"kind": "clock-skew", "settings": {"offset_ms": 1e17}}, "clock-skew: Expected `float` <="),
+        ({"kind": "flapping", "settings": {"period_ms": 0}}, "flapping: period_ms: Expected int >= 1"),
+        ({"kind": "rounds", "settings": {"rounds": [{"shape": "Split"}]}}, r"rounds\[0\].shape: .*Split.*split"),
+        ({"kind": "cpu", "settings": {"share": 5}}, "cpu: share: Expected float < 1"),
+        ({"kind": "slow-disk", "settings": {"delay_ms": float("nan")}}, "slow-disk: delay_ms: Expected float >= 0"),
+        ({"kind": "clock-skew", "settings": {"offset_ms": 1e17}}, "clock-skew: offset_ms: Expected float <="),
         ({"over_budget": 1}, "over_budget must be true or false, not 1"),
     ],
 )
@@ -221,7 +222,7 @@ def test_all_kinds_are_those_that_the_cluster_can_suffer() -> None:
 
 def test_a_setting_of_another_type_is_refused_by_its_name() -> None:
     planned = PlannedFault(at_us=0, duration_us=0, kind="latency", target=Target.ONE, settings={"latency_ms": "slow"})
-    with pytest.raises(ValueError, match=r"latency: Expected `int`, got `str` - at `\$\.latency_ms`"):
+    with pytest.raises(ValueError, match="latency: latency_ms: Expected int, got str"):
         planned.build()
 
 

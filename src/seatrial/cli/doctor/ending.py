@@ -33,13 +33,14 @@ def format_ending(system: str, options: Mapping[str, Any], entries: Mapping[str,
     problems, bugs = entries["problem"], entries.get("bug")
     summary = f"{shown_name(options.get('system') or system)} is {'not ready' if problems else 'ready'} for a trial"
     if problems:
-        summary += ", because it crashes without a fault" if bugs else f": {plural(len(problems), 'problem')} above"
+        summary += f": {plural(len(problems), 'problem')} above"
         step = Step(_command("doctor", options), "after the fix")
     else:
-        summary += f", but it failed {plural(len(bugs), 'item')} of the checklist" if bugs else ""
+        summary += f", but it failed {plural(len(bugs), 'check')}" if bugs else ""
         step = Step(f"{_command('search', options)} --time-limit 10m{' -x' if bugs else ''}", "look for bugs")
     edit = Step("add the lines that are listed under `add`" if "add" in entries else "")
-    return as_text([GAP, *next_steps([edit, step]), row("NOT READY" if problems else "READY", summary)])
+    label = "NOT READY" if problems else "INVALID" if bugs else "READY"
+    return as_text([GAP, *next_steps([edit, step]), row(label, summary)])
 
 
 def _command(name: str, options: Mapping[str, Any]) -> str:

@@ -1,6 +1,6 @@
 """Checks the description of a system on a running cluster.
 
-Invariant: a system is ready only if a short trial without faults is VALID, in the environment that was asked for.
+Invariant: the exit status is the verdict that a run or a search would give for the same trials.
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ from seatrial.cli.doctor.habits import find_habits, format_lines, watch_s_for
 from seatrial.cli.doctor.outsiders import joining_problem
 from seatrial.cli.doctor.restarts import stumbles_at_restart
 from seatrial.env import RealClock, Rng
+from seatrial.exit_status import EXIT_STATUS
 from seatrial.harness.cluster.driver import Driver, NoAnswer
 from seatrial.harness.cluster.driver_calls import ask
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
@@ -122,6 +123,7 @@ class Report:
         self.entries: dict[str, list[str]] = {"problem": []}
         self._quiet = quiet
         self.has_formed = False
+        self.has_invalid_trial = False
         self.has_stale_reads = False
         self.lacks_exceptions = False  # for the habits of its reads
         self.has_one_server = False  # although the description does not say so
@@ -132,6 +134,12 @@ class Report:
     def may_need_namespaces(self) -> bool:
         """Whether the nodes were started but formed no cluster."""
         return "command" in self.entries and not self.has_formed
+
+    @property
+    def validity(self) -> str:
+        if self.has_invalid_trial or "bug" in self.entries:
+            return "INVALID"
+        return "UNKNOWN" if self.entries["problem"] else "VALID"
 
     def add(self, kind: str, text: str) -> None:
         self.entries.setdefault(kind, []).append(text)
@@ -154,7 +162,7 @@ class Report:
 
 
 def system_command(options: Mapping[str, Any], *, json: bool) -> int:
-    """Check the system that these fields of `Trial` name. Return 0 if it is ready for a trial, and 2 otherwise.
+    """Check the system that these fields of `Trial` name. Return the exit status of its verdict.
 
     Raises BadTrial if the description or an option is invalid.
     """
@@ -188,12 +196,10 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
         report.wait_for(f"a trial of {TRIAL_S:g} s without faults, and its final reads")
         problems = _try_a_trial(trial, RunDirectory(examined), report)
     if report.lacks_exceptions and not problems:  # Each item with a restart would show the same difference.
-        report.add(
-            "note", "the checklist was not run; run doctor again when you have added these lines or fixed the bug"
-        )
+        problems = ["the checklist was not run; run doctor again when you have added these lines or fixed the bug"]
     elif not problems:
         try:
-            _report_checklist(options, trial, directory / "checklist", report)
+            problems = _report_checklist(options, trial, directory / "checklist", report)
         except KeyboardInterrupt:
             if not json:  # The user was invited to stop here, and still needs the result.
                 _report_settings(prepared, report)
@@ -206,9 +212,9 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
         report.add("logs", str(examined / "nodes"))
     elif "bug" not in report.entries:
         shutil.rmtree(directory, ignore_errors=True)
-    result = {"ready": not problems, **report.entries}
+    result = {"ready": not problems, "validity": report.validity, **report.entries}
     print(json_library.dumps(result) if json else format_ending(trial.system, options, report.entries))
-    return 2 if problems else 0
+    return EXIT_STATUS[report.validity]
 
 
 def _report_ignored_level(prepared: Prepared, report: Report) -> None:
@@ -221,16 +227,15 @@ def _report_ignored_level(prepared: Prepared, report: Report) -> None:
         report.add("note", f"keys are checked as linearizable, although the client declares {declared!r}; {advice}")
 
 
-def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, report: Report) -> None:
-    """Run the checklist. An item that fails shows a bug of the system, which is still ready for a trial."""
+def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, report: Report) -> list[str]:
+    """Run the checklist, and return what kept it from being complete. An item that fails is a bug of the system."""
     settings = {"seed": trial.seed, "environment": trial.environment, "bundle": False}
     level = {"consistency": "eventual"} if report.has_stale_reads else {}
     workloads = {"workloads": report.workloads} if report.workloads else {}
     try:
         space = Space.of({**options, **settings, **level, **workloads})
     except BadTrial as error:
-        report.add("note", f"the checklist cannot run: {error}")
-        return
+        return [f"the checklist cannot run: {error}"]
     space = dataclasses.replace(space, fixed={*options, *workloads, "seed"})  # A search may choose the others.
     report.wait_for("the trials that show whether the system has keys and deletes them")
     checklist, facts = Checklist(planned_items(space, trial.seed)), probed_facts(space)
@@ -259,6 +264,7 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
             report.add("fact", fact.describe())
     if facts.failover_s:
         report.add("observed", f"the other nodes served {facts.failover_s:.1f} s after they had lost their leader")
+    return []
 
 
 def _report_settings(prepared: Prepared, report: Report) -> None:
@@ -285,7 +291,7 @@ def _report_habits(prepared: Prepared, run: RunDirectory, report: Report) -> Non
         report.add("note", f"the habits of the reads could not be found: {error}")
         return
     for summary in describe_damage(comparison):
-        report.add("note", f"probably a bug, which `seatrial search` explains: {summary}")
+        report.add("bug", f"probably a bug, which `seatrial search` explains: {summary}")
     lines = proposals.all_lines(comparison)
     if lines:
         report.add("add", format_lines(lines))
@@ -360,8 +366,9 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
     if is_stale and not trial.consistency and _is_eventually_consistent(trial, run):
         report.has_stale_reads = True
         report.add("trial", f"{name} is not linearizable, but is VALID with --consistency eventual")
-        report.add("note", DECLARE_LEVEL)
+        report.add("bug", DECLARE_LEVEL)
         return []
+    report.has_invalid_trial = summary.is_invalid
     report.add("report", str(run.report))
     for problem in summary.problems:
         if problem.signature.harm is Harm.CRASH:

@@ -10,7 +10,6 @@ from typing import Final
 from seatrial.assumptions import Assumption, Check, how_to_set
 
 PROMPT_S: Final = 30.0  # A plan that gives a node less time expects it to be killed.
-ENDLESS_S: Final = 600.0  # No request in flight explains a stop that takes this long.
 
 
 def prompt_stops(*, is_promised: bool) -> Check:

@@ -32,6 +32,7 @@ from seatrial.harness.faults.targets import (
 from seatrial.harness.faults.triggers import SnapshotWait, Trigger
 from seatrial.inputs import plugins
 from seatrial.inputs.fault_names import fault_name
+from seatrial.inputs.structs import explained
 from seatrial.inputs.suggestions import unknown_name_message
 
 MILLISECOND_US = 1_000
@@ -191,7 +192,7 @@ def build_fault(kind: str, settings: Mapping[str, Any]) -> Fault:
     try:
         built = msgspec.convert(dict(settings), fault)
     except msgspec.ValidationError as error:
-        raise ValueError(f"{kind}: {error}") from error
+        raise ValueError(f"{kind}: {explained(error, fault)}") from error
     for reaction in built.rules if isinstance(built, Storm) else ():
         if not build_fault(reaction.kind, reaction.settings).storm_weight:
             raise ValueError(f"{kind}: {reaction.kind} cannot be part of a storm, because it must not overlap")

@@ -188,6 +188,12 @@ def test_a_kind_is_not_excused_if_only_some_of_its_faults_found_the_resource_unu
     assert not excused_kinds(claims, [*fault("slow-disk", 1), *unused])
 
 
+@pytest.mark.parametrize("stores_data", [True, False])
+def test_a_power_failure_must_see_the_writes_of_a_system_that_stores_data(stores_data):
+    claims = Claims(kinds=dict.fromkeys(FAULTS, ""), stores_data=stores_data)
+    assert bool(excused_kinds(claims, fault("power-failure", 0, bit=False, unused="no write"))) != stores_data
+
+
 def test_a_fault_without_an_effect_does_not_count_as_one_under_load():
     faults = [*BOTH, *fault("pause", 2, 15, 17, bit=False)]
     assert_unknown(judged(load([*range(7), *range(14, 20)]), faults), "the clients were idle during every pause")

@@ -35,7 +35,7 @@ asyncio.run(main())
 RUST = """
 fn main() {
     std::thread::spawn(|| assert!(std::env::args().len() > 7, "the index is behind")).join().ok();
-    std::thread::spawn(|| std::fs::File::open("/missing").unwrap()).join().ok();
+    std::thread::spawn(|| Err::<(), _>(std::io::Error::from_raw_os_error(104)).unwrap()).join().ok();
     std::thread::spawn(|| std::sync::mpsc::channel::<u8>().1.try_recv().unwrap_err()).join().ok();
     panic!("the process ends");
 }
@@ -123,6 +123,23 @@ def test_a_thread_may_give_up_while_its_disk_fails(kind, healed_s, is_reported, 
     faults = [FaultEvent(time_ns=0, type="inject", **fault), FaultEvent(time_ns=healed_s * 10**9, type="heal", **fault)]
     log = "thread 'wal' panicked at 'cannot append', src/wal.rs:7:9\n"
     assert found_in(log, tmp_path, faults) == [("cannot append", "wal.rs:7")] * is_reported
+
+
+@pytest.mark.parametrize("error", ["No space left on device (os error 28)", "No such file or directory (os error 2)"])
+@pytest.mark.parametrize(
+    ("kind", "heal", "is_reported"),
+    [
+        ("disk-full", {"bit": True}, False),
+        ("disk-full", {"bit": False}, True),
+        ("disk-full", {"bit": True, "evidence": {"unaffected_nodes": [1]}}, True),
+        ("pause", {"bit": True}, True),
+    ],
+)
+def test_an_error_of_a_file_is_excused_only_if_the_node_has_met_a_disk_fault(error, kind, heal, is_reported, tmp_path):
+    RunDirectory(tmp_path).log_sizes.write_text('{"time_ns": 5000000000, "node": 1, "name": "stderr.log", "size": 9}\n')
+    fault = {"id": 0, "fault": kind, "description": "", "targets": (1, 2)}
+    faults = [FaultEvent(time_ns=0, type="inject", **fault), FaultEvent(time_ns=10**9, type="heal", **fault, **heal)]
+    assert len(found_in(f"thread 'wal' panicked at '{error}', src/wal.rs:7:9\n", tmp_path, faults)) == is_reported
 
 
 def test_the_main_thread_of_java_counts_if_its_process_lives_on(tmp_path):

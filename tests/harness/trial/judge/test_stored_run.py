@@ -4,8 +4,10 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from seatrial.checkers.problems import Problem, Signature
 from seatrial.cli.parser import run_arguments
 from seatrial.engine.loops import Loop
 from seatrial.env import RealClock
@@ -209,6 +211,13 @@ def test_a_stored_history_with_a_gap_is_judged_up_to_there(tmp_path, missing, va
         recorder.complete(0, Completion(type=OpType.OK, value=value))
     run.history.write_text("".join(f"{to_json(op)}\n" for op in recorder.history if op.index != missing))
     assert check_run(run)["validity"] == validity
+
+
+def test_a_stored_pass_with_a_dead_thread_is_shown_with_both_verdicts(tmp_path):
+    run, death = stored(tmp_path), Problem(signature=Signature("thread-died"), message="a thread died")
+    Observations(format=1, nodes=(1,), dead_threads=[death]).store(run)
+    run.verdict.write_bytes(msgspec.json.encode({"validity": "VALID", "problems": [death]}))
+    assert "VALID, with a warning of thread-died; by today's rules it is INVALID" in check_run(run)["rules_changed"]
 
 
 @pytest.mark.parametrize(("stored_format", "busy_polling"), [(1, False), (1, True), (2, False)])

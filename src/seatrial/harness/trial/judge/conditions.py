@@ -20,6 +20,7 @@ from seatrial.checkers.problems import Doubt, DoubtKind, Omission, OmissionKind
 from seatrial.checkers.recovery_audit import READ_ONLY_NODES, UNCHECKED_WRITES, AuditRecord, verdict_of_audit
 from seatrial.checkers.replays import commonest_error
 from seatrial.checkers.stops import Stop
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.trial.judge.cross_check import assisted_recovery
 from seatrial.harness.trial.judge.failover import untested_failover
@@ -60,6 +61,7 @@ class Claims:
         kinds: The requested kinds of fault, each with the reason why it cannot be injected, or "".
         plan: The faults, reactions and steps of the trial's own plan, if it has one.
         recovery: Whether the load continued after the last fault, so that the system had to serve it.
+        stores_data: Whether the system claims to keep its data through a power failure.
         stores: The key prefix of each workload whose checker passes if all reads are empty, by the workload's name.
         bypasses: The traffic between nodes that was seen outside the proxies.
         unserved: A workload whose writes succeeded while all nodes were paused, if there is one.
@@ -77,6 +79,7 @@ class Claims:
     kinds: Mapping[str, str] = field(default_factory=dict)
     plan: Sequence[PlanPart] = ()
     recovery: bool = False
+    stores_data: bool = False
     stores: Mapping[str, str] = field(default_factory=dict)
     bypasses: Sequence[str] = ()
     unserved: str = ""
@@ -365,7 +368,8 @@ def excused_kinds(claims: Claims, faults: Sequence[FaultEvent]) -> dict[str, str
     """Return the kinds of fault that need not take effect, each with the observation that excuses it.
 
     A kind is excused only among many, and only if every injection saw that its targets did not use the resource. A
-    network fault is also excused if the nodes never sent each other a message.
+    network fault is also excused if the nodes never sent each other a message. A power failure that saw no write of a
+    system that stores data is not, because it has missed that data.
     """
     excused = {}
     for kind in claims.kinds:
@@ -375,9 +379,10 @@ def excused_kinds(claims: Claims, faults: Sequence[FaultEvent]) -> dict[str, str
         evidences = [heal.evidence or {} for heal in heals]
         has_taken_effect = any(heal.bit for heal in heals)
         was_always_unused = not has_taken_effect and all(evidence.get("unused") for evidence in evidences)
+        must_see_writes = claims.stores_data and heals[0].has(Trait.LOSES_UNSYNCED_DATA)
         if all(NO_TRAFFIC in evidence for evidence in evidences):
             excused[kind] = "the nodes sent each other no messages"
-        elif was_always_unused and len(claims.kinds) >= MANY_KINDS:
+        elif was_always_unused and len(claims.kinds) >= MANY_KINDS and not must_see_writes:
             excused[kind] = str(evidences[-1]["unused"])
     return excused
 

@@ -8,12 +8,14 @@ from typing import Final
 
 import msgspec
 
+from seatrial.assumptions import how_to_set
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.fault_traits import HALTING, Trait
 from seatrial.harness.cluster.cues import CueKind
 from seatrial.harness.cluster.survival import NOT_TESTED
+from seatrial.harness.faults.machine import DiskFull, PowerFailure
 from seatrial.harness.faults.messages import describe_unmatched_types
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
@@ -21,6 +23,11 @@ from seatrial.harness.faults.storm import RuleOutcome, Step, Storm
 from seatrial.history import FaultEvent, OpType
 
 PARTS_NAMED_MAX: Final = 3
+NEED_WRITES: Final = (DiskFull.name, PowerFailure.name)
+USE_DATA_DIRECTORY: Final = (
+    "make the nodes store their data in {data_dir}, or, if they keep it only in memory, omit that fault and "
+    + how_to_set("survives_on_all_nodes", "[]")
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -194,6 +201,8 @@ def missing_effect(
         return f"{kind} is still active, so its effect is unknown; heal it before the check"
     notes = ((event.evidence or {}).get("note") for event in events)
     explanation = next(filter(None, notes), if_ineffective)
+    if kind in NEED_WRITES and heals and all("unused" in (heal.evidence or {}) for heal in heals):
+        explanation += f"; {USE_DATA_DIRECTORY}"
     return f"no {kind} had an observable effect" + (f": {explanation}" if explanation else "")
 
 

@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from seatrial.assumptions import Assumption, Check
+from seatrial.assumptions import ENDLESS_S, Assumption, Check
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.assumed import NOT_TESTED, with_advice
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.problems import STOP_HANGS, Omission, OmissionKind, Problem, Signature
 from seatrial.fault_traits import Trait
-from seatrial.harness.cluster.graceful_stops import ENDLESS_S, PROMPT_S, prompt_stops
+from seatrial.harness.cluster.graceful_stops import PROMPT_S, prompt_stops
 from seatrial.harness.faults.operations import UNANSWERED, Maintenance
 from seatrial.history import FaultEvent, OpType
 

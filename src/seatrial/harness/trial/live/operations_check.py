@@ -14,6 +14,7 @@ from enum import Enum, auto
 from functools import partial
 from typing import Final
 
+from seatrial.assumptions import ENDLESS_S
 from seatrial.checkers.answers.log import Repetition
 from seatrial.checkers.operations import POLICY, OperationsRecord
 from seatrial.env import Rng
@@ -32,7 +33,6 @@ from seatrial.harness.workloads.base import Endpoint, Request, Workload
 from seatrial.history import FaultEvent, OpType
 
 PAUSE_S: Final = 0.1
-ENDLESS_S: Final = 600.0  # A request without a response for this long never ends. Only virtual time affords the wait.
 # One attempt may be lost although the cluster serves, for example while the shard of its key still elects a leader.
 ATTEMPTS_MIN: Final = 2
 OBJECTS_PER_TIMEOUT: Final = 40  # An operation such as a compaction takes longer with each object of a cohort.

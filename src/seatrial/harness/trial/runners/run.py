@@ -211,7 +211,7 @@ def _spec(prepared: Prepared, run: RunDirectory) -> ClusterSpec:
         nodes=trial.nodes,
         version=trial.version,
         options=options_of(trial, plan, prepared.driver),
-        clients="clients" in needs or ("messages" in needs and trial.system != "own"),
+        clients="clients" in needs or ("messages" in needs and not prepared.driver.test_hooks),
         reads_messages="messages" in needs,
         forwards_clients=trial.runs_in.has_engine and not any(map(_needs_client_proxy, plan.faults)),
         needs=() if trial.runs_in.has_engine else needed_at_start(needs) | tracked,
@@ -272,6 +272,7 @@ def conclude(
         claims=replace(
             claims,
             majority=majority,
+            stores_data="power-failure" in driver.survives_on_all_nodes,
             omitted=_omitted(prepared, collected.faults),
             plan=() if ended_early else _written_plan(prepared, collected),
             disclaimed=_disclaimed(prepared, collected.faults),

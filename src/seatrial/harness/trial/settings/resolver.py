@@ -245,10 +245,10 @@ def _expanded_faults(trial: Trial, driver: Driver) -> tuple[str, ...]:
         parts = (fault.partition(":") for fault in trial.faults)
         return tuple(kind + colon + qualified(target, driver.named_nodes) for kind, colon, target in parts)
     # Packet faults are excluded, so that a seed has the same plan in every environment with real processes.
-    has = {"links", *({"messages"} if trial.system == "own" else ())}
-    has |= {need for need in (*NEEDS, "clients", "companions") if trial.runs_in.lacks(driver, need) is None}
-    if trial.system != "own":  # These would change the plans of the built-in server's seeds.
-        has |= {need for need in DRIVER_NEEDS if trial.runs_in.lacks(driver, need) is None}
+    # So are message filters, unless an option of the system makes its nodes apply them.
+    has = {"links", *({"messages"} & driver.options_for.keys())}
+    needs = (*NEEDS, *DRIVER_NEEDS, "clients", "companions")
+    has |= {need for need in needs if trial.runs_in.lacks(driver, need) is None}
     kinds = every_kind(nodes=trial.nodes + sum(map(len, setting_of(trial, driver).service_groups)), has=has)
     left_out = [fault_by_name(name.removeprefix("-")) for name in omitted]
     for fault in map(fault_by_name, kinds):
