@@ -20,7 +20,7 @@ from seatrial.stress.result import CaseResult, Finding, Need, Phase, ProgramResu
 from seatrial.stress.settings import Settings
 from seatrial.stress.sources import source_at
 from seatrial.stress.suites.model import Suite
-from seatrial.stress.tracks import AMPLE_SCHEDULES, Inquiry, ProgramTracks, Track
+from seatrial.stress.tracks import AMPLE_SCHEDULES, Inquiry, Kept, ProgramTracks, Track
 from seatrial.text.wording import plural
 
 OUTPUT_BYTES: Final = 16_000
@@ -43,7 +43,9 @@ def result_of(
     notes = [*suite.notes, *_notes_on_limits(programs), *_notes_on_subtests(failures)]
     tracks = [one for program in programs for track in program.tracks for one in (track, *track.subtests)]
     least = _least_schedules(tracks) if end is End.USUAL else None
-    lacks_schedules = least is not None and least < AMPLE_SCHEDULES
+    sufficient_s = 0
+    if least is not None and least < AMPLE_SCHEDULES:
+        sufficient_s = math.ceil(wall_s + remaining_s(tracks, AMPLE_SCHEDULES, settings.jobs))
     if not settings.sought and end is End.USUAL:
         notes += _notes_on_whole_programs(programs)
     return StressResult(
@@ -61,9 +63,7 @@ def result_of(
         omitted_phases=tuple(_omitted_phases(programs, tracks, settings)) if end is End.USUAL else (),
         notes=tuple(notes),
         least_schedules=least,
-        sufficient_time_limit_s=math.ceil(wall_s + remaining_s(tracks, AMPLE_SCHEDULES, settings.jobs))
-        if lacks_schedules
-        else 0,
+        sufficient_time_limit_s=sufficient_s,
         left_out=suite.left_out,
         coverage=tuple(suite.coverage),
         build_output=suite.build_output,
@@ -79,7 +79,8 @@ def _least_schedules(tracks: Sequence[Track]) -> int | None:
 def _omitted_phases(programs: Sequence[ProgramTracks], tracks: Sequence[Track], settings: Settings) -> Iterator[Phase]:
     """Yield the phases that have run no schedule, although they had something to test."""
     concurrent = [track for track in tracks if track.source.is_concurrent and not track.cannot_be_tested]
-    if settings.max_delay_ns and concurrent and not any(track.efforts[Phase.DELAYS].ended for track in concurrent):
+    could_delay = settings.max_delay_ns > 0 and bool(concurrent)
+    if could_delay and not any(track.efforts[Phase.DELAYS].ended for track in concurrent):
         yield Phase.DELAYS
     wholes = [program.whole for program in programs if program.whole and program.has_neighbours]
     if wholes and not any(whole.schedules > 1 for whole in wholes):
@@ -132,14 +133,18 @@ def _with_failures(case: CaseResult, failures: Sequence[Finding]) -> CaseResult:
 def _case_result(program: ProgramTracks, track: Track, judged: JudgedCase, end: End) -> CaseResult:
     stressed = program.whole if judged.needs_neighbours and program.whole else track
     skips_alone = judged.needs_neighbours and track.ran_no_test
-    skipped = min(1, track.first.skipped) if track.case.is_one_test else track.first.skipped
+    if skips_alone:  # It has run with its neighbours.
+        tests, skipped = track.tests, 0
+    else:
+        tests = 0 if track.first.ran == 0 else track.tests
+        skipped = min(1, track.first.skipped) if track.case.is_one_test else track.first.skipped
     return CaseResult(
         name=track.case.name,
         group=track.case.group,
         state=judged.state,
         schedules=stressed.schedules,
-        tests=0 if track.first.ran == 0 and not skips_alone else track.tests,
-        skipped=0 if skips_alone else skipped,
+        tests=tests,
+        skipped=skipped,
         wall_s=round(track.wall_s, 3),
         virtual_s=round(track.virtual_s, 3),
         reason=_reason_of(program, track, judged, end),
@@ -158,10 +163,14 @@ def _reason_of(program: ProgramTracks, track: Track, judged: JudgedCase, end: En
     if judged.doubt is None:
         return ""
     if judged.doubted is None:
-        may_hang = judged.doubt.cause is Cause.NO_SCHEDULE and end is End.USUAL and track.cut_s >= 1
-        hint = f", or set --timeout if it should end within {duration(track.cut_s)} of virtual time"
-        return describe_doubt(judged.doubt, end) + (hint if may_hang else "")
-    suspects = [*(suspect for _, suspect in track.all_suspects), *(program.whole.suspects if program.whole else ())]
+        reason = describe_doubt(judged.doubt, end)
+        was_cut_by_time = judged.doubt.cause is Cause.NO_SCHEDULE and end is End.USUAL
+        if was_cut_by_time and track.cut_s >= 1:
+            reason += f", or set --timeout if it should end within {duration(track.cut_s)} of virtual time"
+        return reason
+    suspects = [suspect for _, suspect in track.all_suspects]
+    if program.whole:
+        suspects += program.whole.suspects
     failure = next(one.simplest.failure for one in suspects if one.identity == judged.doubted.identity)
     name = "" if failure.test in ("", track.case.name) else f"{failure.test}: "
     return name + describe_doubt(judged.doubt, end, failure)
@@ -174,7 +183,7 @@ def _program_result(whole: Track) -> ProgramResult:
 def _finding_of(inquiry: Inquiry, judged: JudgedFailure, end: End) -> Finding:
     _, track, suspect = inquiry
     failure, run = suspect.simplest
-    effort, kept = track.efforts[suspect.phase], suspect.kept
+    effort, kept = track.efforts[suspect.phase], suspect.kept or Kept(holds=(), stuck=())
     with_holds, without_holds = suspect.comparison if run.schedule.holds else (Rate(), Rate())
     return Finding(
         number=0,
@@ -185,14 +194,14 @@ def _finding_of(inquiry: Inquiry, judged: JudgedFailure, end: End) -> Finding:
         failed=effort.failed[suspect.identity],
         schedules=effort.ended,
         needs=_need_of(inquiry),
-        holds=kept.holds if kept else (),
+        holds=kept.holds,
         is_shrunk=suspect.is_shrunk,
         with_holds=with_holds,
         without_holds=without_holds,
-        stuck=failure.stuck or (kept.stuck if kept else ()),
-        notes=(*_notes_on_failure(inquiry, judged), *(kept.notes if kept else ())),
+        stuck=failure.stuck or kept.stuck,
+        notes=(*_notes_on_failure(inquiry, judged), *kept.notes),
         output=plain(run.outcome.output[-OUTPUT_BYTES:].decode(errors="replace")),
-        directory=str(kept.directory or "") if kept else "",
+        directory=str(kept.directory or ""),
         subtest=failure.subtest,
         place=failure.location,
         source=source_at(failure.location, track.case.invocation.directory),
@@ -223,18 +232,25 @@ def _notes_on_failure(inquiry: Inquiry, judged: JudgedFailure) -> Iterator[str]:
     if judged.evidence.in_whole_test is Seen.FAILED_ALIKE:
         yield "this subtest ran alone, and then failed alike inside its whole test"
     alone = inquiry.track_alone
-    if alone and alone.schedules and not alone.suspects and not alone.ran_no_test:
+    if alone and _has_only_passed(alone):
         yield f"alone, it passed {plural(alone.schedules, 'schedule')}"
     yield from describe_controls(judged.evidence, ran_alone=track.case.is_one_test)
+
+
+def _has_only_passed(track: Track) -> bool:
+    has_run = track.schedules > 0 and not track.ran_no_test
+    return has_run and not track.suspects
 
 
 def _notes_on_limits(programs: Sequence[ProgramTracks]) -> Iterator[str]:
     """Name the limits of the engine that only the work after the first round has met."""
     for program in programs:
         for track in program.all_tracks:
-            is_whole = track is program.whole
-            if limit := track.later_limit or (track.limit if is_whole else ""):
-                how = "run whole" if is_whole else "with delays"
+            if track is program.whole:
+                how, limit = "run whole", track.later_limit or track.limit
+            else:
+                how, limit = "with delays", track.later_limit
+            if limit:
                 yield f"{track.case.name}, {how}, met a limit of the engine: {limit}"
 
 

@@ -65,7 +65,9 @@ def _findings(result: StressResult, shown: int) -> Iterator[Paragraph]:
         yield from _story(result, finding)
     if omitted := result.findings[shown:]:
         delayed = sum(finding.needs is Need.DELAY for finding in omitted)
-        count = f"{len(omitted):,} more" + (f" ({delayed:,} only with delays of up to --max-delay)" if delayed else "")
+        count = f"{len(omitted):,} more"
+        if delayed:
+            count += f" ({delayed:,} only with delays of up to --max-delay)"
         yield _line(f"and {count}, which --verbose explains: {', '.join(one.test for one in omitted)}", keep=2)
 
 
@@ -77,14 +79,17 @@ def paragraphs_of(finding: Finding, title: str, *, verbose: bool) -> Iterator[Pa
     yield _line(finding.message, keep=2 if is_first else 1, rank=FURTHER_FINDINGS)
     yield _line(finding.doubt or describe_need(finding), keep=3 if is_first else 1, rank=rank)
     for place, callers in enumerate(describe_callers(finding)):
-        yield _line(callers, keep=3 if is_first and place == 0 else 0, rank=EXTRAS)
+        is_essential = is_first and place == 0
+        yield _line(callers, keep=3 if is_essential else 0, rank=EXTRAS)
     if comparison := describe_comparison(finding):
-        yield _line(comparison, keep=2 * is_first, rank=EXTRAS)
+        yield _line(comparison, keep=2 if is_first else 0, rank=EXTRAS)
     stacks = finding.stuck if verbose else finding.stuck[:STACKS_MAX]
     for place, threads in enumerate(stacks):
-        yield _line(describe_stuck(threads), keep=int(is_first and place < STACKS_MAX // 2), rank=EXTRAS)
+        is_essential = is_first and place < STACKS_MAX // 2
+        yield _line(describe_stuck(threads), keep=1 if is_essential else 0, rank=EXTRAS)
     if omitted := sum(threads.count for threads in finding.stuck[len(stacks) :]):
-        yield _line(f"and {plural(omitted, 'more thread')}; --verbose prints all", keep=int(is_first), rank=EXTRAS)
+        text = f"and {plural(omitted, 'more thread')}; --verbose prints all"
+        yield _line(text, keep=1 if is_first else 0, rank=EXTRAS)
     yield from (_line(note, keep=2 if is_first else 1, rank=rank) for note in finding.notes)
 
 
@@ -97,10 +102,13 @@ def _causes(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
     for case in result.cases:
         if case.reason:
             by_reason.setdefault(case.reason, []).append(case)
-    if result.reason and not any(result.reason.endswith(reason) for reason in by_reason):
-        yield row("cause" if result.validity == "UNKNOWN" else "note", result.reason, keep=4, rank=CAUSES)
+    repeats_a_case = any(result.reason.endswith(reason) for reason in by_reason)
+    if result.reason and not repeats_a_case:
+        label = "cause" if result.validity == "UNKNOWN" else "note"
+        yield row(label, result.reason, keep=4, rank=CAUSES)
     groups = list(by_reason.items())
-    shown = groups if verbose else groups[: 1 if result.findings else CAUSES_MAX]
+    groups_max = 1 if result.findings else CAUSES_MAX
+    shown = groups if verbose else groups[:groups_max]
     for reason, cases in shown:
         yield row("unknown", f"{_names(result, cases, verbose=verbose)}: {reason}", keep=3, rank=CAUSES)
     if omitted := sum(len(cases) for _, cases in groups[len(shown) :]):
@@ -108,33 +116,44 @@ def _causes(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
 
 
 def _names(result: StressResult, cases: Sequence[CaseResult], *, verbose: bool) -> str:
-    shown = cases if verbose or len(cases) <= NAMES_MAX else cases[: NAMES_MAX - 1]
-    names = ", ".join(result.title_of(case.name, case.group) for case in shown)
-    return names + (f" and {plural(len(cases) - len(shown), 'more test')}" if len(shown) < len(cases) else "")
+    titles = [result.title_of(case.name, case.group) for case in cases]
+    if verbose or len(titles) <= NAMES_MAX:
+        return ", ".join(titles)
+    shown = titles[: NAMES_MAX - 1]
+    return f"{', '.join(shown)} and {plural(len(titles) - len(shown), 'more test')}"
 
 
 def _counts(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
     if passed := result.cases_in(State.PASSED):
-        least, most = min(case.schedules for case in passed), max(case.schedules for case in passed)
-        schedules = plural(most, "schedule") if least == most else f"{least:,} to {most:,} schedules"
-        tests = sum(case.tests for case in passed)
-        text = f"{plural(tests, 'test')}, {'each ' * (tests > 1)}in {schedules}"
-        if subtests := sum(case.subtests for case in passed):
-            text += f"; {plural(subtests, 'subtest')} also ran alone"
-        yield row("passed", text)
-        yield from (row("output", case.last_line, keep=1, rank=EXTRAS) for case in passed[:1] if case.last_line)
-    for skips_alone, habit in ((False, "fails only alone"), (True, "skips itself alone")):
-        if dependent := [case for case in result.cases if case.needs_neighbours and case.skips_alone is skips_alone]:
-            subject = f"{_names(result, dependent, verbose=verbose)}: {'each' if len(dependent) > 1 else 'it'}"
-            yield row("together", f"{subject} {habit}, and so ran with its neighbours", keep=2, rank=CAUSES)
+        yield row("passed", _describe_passed(passed))
+        if passed[0].last_line:
+            yield row("output", passed[0].last_line, keep=1, rank=EXTRAS)
+    dependent = [case for case in result.cases if case.needs_neighbours]
+    by_habit = {
+        "fails only alone": [case for case in dependent if not case.skips_alone],
+        "skips itself alone": [case for case in dependent if case.skips_alone],
+    }
+    for habit, cases in by_habit.items():
+        if cases:
+            names, pronoun = _names(result, cases, verbose=verbose), "each" if len(cases) > 1 else "it"
+            yield row("together", f"{names}: {pronoun} {habit}, and so ran with its neighbours", keep=2, rank=CAUSES)
     if skipped := sum(case.skipped for case in result.cases):
         yield row("skipped", plural(skipped, "test"))
     if result.left_out:
         yield row("left out", ", ".join(plural(count, noun) for noun, count in result.left_out.items()))
     if result.coverage:
-        yield row(
-            "coverage", "; ".join(line.removeprefix("coverage: ") for line in result.coverage), keep=1, rank=EXTRAS
-        )
+        coverage = "; ".join(line.removeprefix("coverage: ") for line in result.coverage)
+        yield row("coverage", coverage, keep=1, rank=EXTRAS)
+
+
+def _describe_passed(passed: Sequence[CaseResult]) -> str:
+    least, most = min(case.schedules for case in passed), max(case.schedules for case in passed)
+    schedules = plural(most, "schedule") if least == most else f"{least:,} to {most:,} schedules"
+    tests = sum(case.tests for case in passed)
+    text = f"{tests:,} tests, each in {schedules}" if tests > 1 else f"{plural(tests, 'test')}, in {schedules}"
+    if subtests := sum(case.subtests for case in passed):
+        text += f"; {plural(subtests, 'subtest')} also ran alone"
+    return text
 
 
 def _remarks(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
@@ -144,15 +163,16 @@ def _remarks(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
         names = _names(result, sorted(costly, key=lambda case: (case.schedules > 0, -case.wall_s)), verbose=verbose)
         yield row("costly", f"{names}: put off until the cheap tests had run", keep=keep, rank=EXTRAS)
     if result.least_schedules is not None:
-        text = f"each concurrent test had at least {plural(result.least_schedules, 'schedule')}"
-        text = text if result.least_schedules else "some tests or subtests had no schedule of their own"
+        if result.least_schedules:
+            text = f"each concurrent test had at least {plural(result.least_schedules, 'schedule')}"
+        else:
+            text = "some tests or subtests had no schedule of their own"
         if result.sufficient_time_limit_s:
             text += f"; --runs {AMPLE_SCHEDULES} would need about {as_option(result.sufficient_time_limit_s)}"
         yield row("time", text, keep=2, rank=CAUSES)
     if result.omitted_phases:
-        yield row(
-            "not tried", " and ".join(OMITTED_PHASES[one] for one in result.omitted_phases), keep=keep, rank=EXTRAS
-        )
+        phases = " and ".join(OMITTED_PHASES[phase] for phase in result.omitted_phases)
+        yield row("not tried", phases, keep=keep, rank=EXTRAS)
     notes = result.notes if verbose else result.notes[:NOTES_MAX]
     yield from (row("note", note, keep=keep, rank=EXTRAS) for note in notes)
     if omitted := len(result.notes) - len(notes):
@@ -170,10 +190,12 @@ def _steps(result: StressResult) -> list[Step]:
 
 
 def _verdict(result: StressResult) -> Paragraph:
-    unknown = len(result.cases_in(State.UNKNOWN))
-    parts = [plural(result.failing_tests, "failing test"), *([f"{unknown:,} unknown"] if unknown else [])]
-    effort = f"{plural(result.schedules, 'schedule')}, {result.wall_s:,.0f} s, --seed {result.seed}"
-    effort += f", --max-delay {result.max_delay_ms:g}{'ms' if result.max_delay_ms else ''}"
-    summary = f"{' and '.join(parts)} in {effort}" if result.cases else "no test ran"
+    counts = plural(result.failing_tests, "failing test")
+    if unknown := len(result.cases_in(State.UNKNOWN)):
+        counts += f" and {unknown:,} unknown"
+    max_delay = f"{result.max_delay_ms:g}ms" if result.max_delay_ms else "0"
+    effort = f"{plural(result.schedules, 'schedule')}, {result.wall_s:,.0f} s"
+    options = f"--seed {result.seed}, --max-delay {max_delay}"
+    summary = f"{counts} in {effort}, {options}" if result.cases else "no test ran"
     # The terminal wraps it, so that the verdict is in the last line of a log.
     return replace(row(result.validity, summary), style=VERDICT_STYLES[result.validity], verbatim=True)
