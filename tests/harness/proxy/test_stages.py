@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from seatrial.env import Rng
 from seatrial.harness.proxy.counters import StreamCounters
+from seatrial.harness.proxy.errors import ApiError
 from seatrial.harness.proxy.link import Link
 from seatrial.harness.proxy.stages import End, Stage
 from seatrial.harness.proxy.toxic import Toxic
@@ -375,6 +376,35 @@ def test_stalls_come_as_often_as_asked_for() -> None:
         bench.send(b"x")
         bench.time.advance(1)
     assert 60 <= bench.toxics[0].counters.bytes_delayed <= 140
+
+
+@pytest.mark.parametrize(("probability", "least", "most"), [(0, 0, 0), (0.01, 3, 20), (0.2, 160, 240)])
+def test_the_stalls_of_a_bulk_transfer_add_up(probability: float, least: int, most: int) -> None:
+    bench = Bench({"type": "stall", "attributes": {"probability": probability, "duration": 1000}})
+    bench.send(bytes(1448 * 1000))
+    bench.time.advance(1000)
+    assert len(bench.stream) == 1448 * 1000
+    assert least <= bench.got[-1][0] <= most
+
+
+@pytest.mark.parametrize(
+    ("type_name", "name"), [("stall", "probability"), ("packet_loss", "loss_rate"), ("packet_loss", "correlation")]
+)
+def test_a_probability_is_between_0_and_1(type_name: str, name: str) -> None:
+    assert toxic_from_json({"type": type_name, "attributes": {name: 1}}).attributes[name] == 1
+    for wrong in (20, -0.1):
+        with pytest.raises(ApiError, match="from 0 to 1"):
+            toxic_from_json({"type": type_name, "attributes": {name: wrong}})
+
+
+@pytest.mark.parametrize(
+    ("loss_rate", "correlation", "least", "most"),
+    [(0, 1, 0, 0), (0.2, 0, 150, 250), (0.2, 0.6, 400, 600), (1, 0, 1000, 1000)],
+)
+def test_packet_loss_drops_chunks(loss_rate: float, correlation: float, least: int, most: int) -> None:
+    bench = Bench({"type": "packet_loss", "attributes": {"loss_rate": loss_rate, "correlation": correlation}})
+    bench.send(*[b"x"] * 1000)
+    assert least <= 1000 - len(bench.stream) == bench.toxics[0].counters.bytes_dropped <= most
 
 
 def test_corruption_flips_one_bit_in_each_window() -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, Protocol
@@ -22,6 +22,11 @@ from seatrial.harness.proxy.toxic import Toxic
 # Event loops round timers to a millisecond. Anything due within half of one counts as due, or the loop would spin.
 TIMER_SLACK_SECONDS = 0.0005
 BUFFERED_BYTES_MAX = 4 * 1024 * 1024
+
+
+def chunks(data: bytes, size: int) -> Iterator[bytes]:
+    """Split `data` into pieces of at most `size` bytes."""
+    return (data[start : start + size] for start in range(0, len(data), size))
 
 
 class End(Enum):

@@ -25,7 +25,7 @@ _OF_COMMITS = {"count": 1, "each": 0, "skip": 0, "transaction": ""}
 
 
 class ToxicType(NamedTuple):
-    """A toxic's stage class and its attribute defaults. An integer default allows only integers."""
+    """A toxic's stage class and its attribute defaults. Only a probability has a float as its default."""
 
     stage: type[Stage]
     defaults: Mapping[str, Any]
@@ -40,6 +40,7 @@ TYPES: Mapping[str, ToxicType] = {
     "reset_peer": ToxicType(toxics_destructive.ResetPeer, {"timeout": 0}),
     "slicer": ToxicType(toxics_delay.Slicer, {"average_size": 0, "size_variation": 0, "delay": 0}),
     "limit_data": ToxicType(toxics_destructive.LimitData, {"bytes": 0}),
+    "packet_loss": ToxicType(toxics_destructive.PacketLoss, {"loss_rate": 0.0, "correlation": 0.0}),
     "hold": ToxicType(toxics_delay.Hold, {}),
     "clog": ToxicType(toxics_delay.Clog, {"duration": 1000, "interval": 0}),
     "stall": ToxicType(toxics_delay.Stall, {"probability": 0.0, "duration": 200}),
@@ -120,8 +121,8 @@ def read_attributes(type_name: str, fields: Mapping[str, Any], current: Mapping[
     for key, value in given.items():
         default = defaults[key]
         wanted = (int, float) if isinstance(default, float) else (type(default),)
-        if isinstance(value, bool) or not isinstance(value, wanted):
-            kind = {float: "a number", int: "an integer", str: "a string"}[type(default)]
+        if type(value) not in wanted or (isinstance(default, float) and not 0 <= value <= 1):
+            kind = {float: "a number from 0 to 1", int: "an integer", str: "a string"}[type(default)]
             raise bad_request_body(f"attributes.{key} of {type_name} must be {kind}, not {describe(value)}")
         attributes[key] = value
     return attributes

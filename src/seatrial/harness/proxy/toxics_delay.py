@@ -7,9 +7,9 @@ hold followed by a burst) and stall (packet loss as seen above TCP).
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
-from seatrial.harness.proxy.stages import Item, QueueStage
+from seatrial.harness.proxy.stages import Item, QueueStage, chunks
 
 
 class Latency(QueueStage):
@@ -29,14 +29,10 @@ class Bandwidth(QueueStage):
 
     buffered_max = 64 * 1024
 
-    def pieces(self, data: bytes) -> Iterator[bytes]:
+    def pieces(self, data: bytes) -> Iterable[bytes]:
         """Split `data` into chunks that each take 0.1 s at the configured rate, so that data flows steadily."""
         size = max(1, int(self.toxic.attributes["rate"] * 100))
-        if size == 1 or len(data) <= size:
-            yield data
-        else:
-            for start in range(0, len(data), size):
-                yield data[start : start + size]
+        return (data,) if size == 1 else chunks(data, size)
 
     def due(self, item: Item, previous: float) -> float:
         if item.data is None:
@@ -108,14 +104,17 @@ class Clog(QueueStage):
 class Stall(QueueStage):
     """A toxic that simulates packet loss as an application sees it: the stream stalls until a retransmission.
 
-    Each 1,448-byte segment is delayed by `duration` with the given `probability`. Later bytes wait behind it, and none
-    are lost. The default duration of 200 ms is Linux's minimum retransmission timeout.
+    Each 1,448-byte segment stalls the stream for `duration` with the given `probability`, so the stalls add up. No byte
+    is lost. The default duration of 200 ms is Linux's minimum retransmission timeout.
     """
 
     SEGMENT_BYTES = 1448
 
+    def pieces(self, data: bytes) -> Iterable[bytes]:
+        return chunks(data, self.SEGMENT_BYTES) if self.toxic.attributes["probability"] else (data,)
+
     def due(self, item: Item, previous: float) -> float:
-        probability = min(1.0, max(0.0, float(self.toxic.attributes["probability"])))
-        segments = max(1, math.ceil(item.size / self.SEGMENT_BYTES))
-        lost = item.draw < 1 - (1 - probability) ** segments
-        return max(previous, item.arrived + (self.milliseconds("duration") if lost else 0.0))
+        # Small writes that wait behind a stall share their segments.
+        segments = item.size / self.SEGMENT_BYTES if previous > item.arrived else 1
+        is_lost = item.draw < self.toxic.attributes["probability"] * segments
+        return max(previous, item.arrived) + (self.milliseconds("duration") if is_lost else 0.0)

@@ -1,13 +1,13 @@
 """Toxics that end connections, drop bytes or change them.
 
-timeout, reset_peer and limit_data are Toxiproxy's. corrupt and half_open are extensions.
+timeout, reset_peer, limit_data and packet_loss are Toxiproxy's. corrupt and half_open are extensions.
 """
 
 from __future__ import annotations
 
 import math
 
-from seatrial.harness.proxy.stages import End, Stage, Timer
+from seatrial.harness.proxy.stages import End, Stage, Timer, chunks
 from seatrial.harness.proxy.toxics_delay import Hold
 
 
@@ -131,6 +131,28 @@ class LimitData(Stage):
     def end(self, how: End) -> None:
         if not self._closed:
             self.next.end(how)
+
+
+class PacketLoss(Stage):
+    """A stage that drops each chunk with the probability `loss_rate`, plus `correlation` if it dropped the one before.
+
+    Unlike on a real network, nothing is retransmitted, so the receiver gets a stream with gaps.
+    """
+
+    CHUNK_BYTES = 32 * 1024  # the most that Toxiproxy reads at once
+    _has_dropped = False
+
+    def receive(self, data: bytes) -> None:
+        self.counters.bytes_seen += len(data)
+        attributes = self.toxic.attributes
+        for chunk in chunks(data, self.CHUNK_BYTES):
+            probability = attributes["loss_rate"] + (attributes["correlation"] if self._has_dropped else 0)
+            self._has_dropped = self.rng.random() < probability
+            if self._has_dropped:
+                self.bite()
+                self.counters.bytes_dropped += len(chunk)
+            else:
+                self.next.receive(chunk)
 
 
 class Corrupt(Stage):
