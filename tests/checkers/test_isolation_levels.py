@@ -120,12 +120,12 @@ def test_a_small_history_keeps_its_verdict_inside_a_long_one(
 
 
 def test_a_search_that_reaches_its_limit_says_how_much_it_covered(monkeypatch: pytest.MonkeyPatch) -> None:
-    def remarks() -> str:
+    def remarks(validity: Validity = Validity.UNKNOWN) -> str:
         verdict = by_model("rw-register").check(Evidence(history=long_history(300, "w")))
-        assert verdict.validity is Validity.VALID
+        assert verdict.validity is validity
         return " ".join(verdict_text.remarks(verdict.stats))
 
-    assert "not a proof" not in remarks()
+    assert "not a proof" not in remarks(Validity.VALID)
     monkeypatch.setattr(version_orders, "STEPS_MAX", 0)
     monkeypatch.setattr(version_orders, "STEPS_EACH", 0)
     assert "not a proof" in remarks()

@@ -212,10 +212,12 @@ def test_completions_suffice_for_levels_without_real_time(tmp_path: Path, capsys
     assert "the history has no invocations" in capsys.readouterr().out
 
 
-def test_a_loss_is_mentioned_although_the_level_holds(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_stale_last_read_is_mentioned_although_the_level_holds(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     text = edn("0 txn [[:append :a 1]]", "1 txn [[:r :a []]]")
     assert status(tmp_path, text, "list-append --consistency serializable") == 0
-    assert "Note: the only acknowledged write is missing from the final reads" in capsys.readouterr().out
+    assert "Note: the last reads miss 1 acknowledged write, as stale reads may" in capsys.readouterr().out
 
 
 def test_an_unknown_operation_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

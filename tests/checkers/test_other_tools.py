@@ -53,8 +53,8 @@ def test_a_log_is_judged_by_the_events_among_its_lines(check, prefix, read, vali
     assert all(10 in anomaly["detail"]["lines"] for anomaly in verdict["anomalies"])
 
 
-def test_an_event_that_is_cut_off_is_a_warning_at_the_end_and_an_error_before_it(check):
-    assert check(EVENTS)["warnings"] == ["line 9 is truncated; the lines before it were checked"]
+def test_an_event_that_is_cut_off_is_unknown_at_the_end_and_an_error_before_it(check):
+    assert "cut off (line 9 is truncated)" in check(EVENTS)["reason"]
     assert "line 4: damaged" in check(EVENTS.replace("[3 4]", "[3"))["reason"]
 
 

@@ -286,9 +286,9 @@ def test_a_history_whose_values_are_all_in_an_unknown_field_is_unknown(check):
     assert check(history)["validity"] == "UNKNOWN"
 
 
-def test_empty_reads_with_an_unknown_field_get_a_warning(check):
+def test_empty_reads_with_an_unknown_field_are_unknown(check):
     verdict = check(events({"f": "read", "trace": "t"})[2:])
-    assert (verdict["validity"], verdict["warnings"]) == ("VALID", ["ignored the unknown field 'trace'"])
+    assert (verdict["validity"], verdict["warnings"]) == ("UNKNOWN", ["ignored the unknown field 'trace'"])
 
 
 def test_a_number_of_failed_attempts_does_not_excuse_a_stale_read(check):

@@ -468,8 +468,7 @@ def test_a_killed_runs_history_is_judged_to_its_last_whole_line(cut: int, end: s
     path.write_text(TEXT + TEXT.splitlines()[0][:-cut] + end)
     stored = load(path)
     assert judge(stored, "kv").validity is Validity.INVALID
-    told = ["line 7 is truncated; the lines before it were checked"]
-    assert stored.warnings == (told if cut < len(TEXT.splitlines()[0]) else [])
+    assert bool(stored.cut_off) == (cut < len(TEXT.splitlines()[0]) or "\0" in end)
 
 
 def test_a_compressed_file_that_breaks_off_is_judged_as_far_as_it_goes(tmp_path: Path) -> None:
@@ -478,7 +477,7 @@ def test_a_compressed_file_that_breaks_off_is_judged_as_far_as_it_goes(tmp_path:
     path.write_bytes(whole[: len(TEXT) + 40])
     stored = load(path)
     assert judge(stored, "kv").validity is Validity.INVALID
-    assert "the compressed file is truncated" in stored.warnings[-1]
+    assert stored.cut_off == "the compressed file is truncated"
 
 
 @pytest.mark.parametrize(

@@ -47,12 +47,16 @@ class Durability:
     """The checker of lost writes. `initial` is the value of a register before its first write.
 
     For an excerpt of a history, `only_keys` are the keys whose final reads it has, and `acknowledged` counts the writes
-    to check in the whole history.
+    to check in the whole history. Unless `trusts_last_reads`, a history without a fault phase has no final reads but
+    those that are marked. Without `has_invocations`, the invocations were inferred, and are too early.
     """
 
     initial: Json = None
     only_keys: Collection[Identity] | None = None
     acknowledged: int = 0
+    trusts_last_reads: bool = True
+    has_invocations: bool = True
+    has_real_time: bool = True
     name = "durability"
 
     def check(self, evidence: Evidence) -> Verdict:
@@ -63,8 +67,12 @@ class Durability:
         lost: list[tuple[Identity, _Access, _Access]] = []
         checked = 0
         for key, here in keys.items():
-            if final := _final_reads(here.reads, quiet, evidence.duration_ns):
-                due = [one for one in here.writes if one.ended and one.ended.index < final[-1].begun.index]
+            final = _final_reads(here.reads, quiet, evidence.duration_ns)
+            is_marked = any(is_marked_final(one.begun, one.ended) for one in final)
+            if final and (is_marked or evidence.duration_ns or self.trusts_last_reads):
+                # A read that is marked as final follows every write, even if its invocation was not recorded.
+                begin = NEVER if is_marked and not self.has_invocations else final[-1].begun.index
+                due = [one for one in here.writes if one.ended and one.ended.index < begin]
                 checked += len(due)
                 missing = _missing_elements(due, final) if here.accumulates else self._overwritten(due, here, final)
                 lost += [(key, write, final[-1]) for write in missing]
@@ -88,6 +96,8 @@ class Durability:
         ends = [one.ended.index if one.ended else NEVER for one in here.writes if identity(one.value) in values]
         if not ends and not values <= {identity(None), identity(self.initial)}:
             return []  # a value that was never written is a different anomaly
+        if ends and not self.has_real_time:
+            return []  # any write may have been the last
         latest = max(ends, default=-1)
         return [one for one in due if one.begun.index > latest]
 

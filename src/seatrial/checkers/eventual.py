@@ -130,7 +130,7 @@ class EventualCounter:
             total = self.initial + sum(op.value for op in certain)
             sums = SubsetSums().including([op.value for op in here.indeterminate])
             if sums.offsets is None:
-                stats["notes"] = [ONLY_BOUNDS]
+                found.undecided.append(ONLY_BOUNDS)
             stats["final_reads"] += len(final)
             for begun, ended in final:
                 if wrong := sums.violation("the final read is", ended.value or 0, total):

@@ -113,7 +113,9 @@ class TotalAvailability:
         found, operations = Findings(self.name), 0
         for begun, ended in evidence.history.pairs():
             operations += 1
-            if ended and ended.type is not OpType.OK and ended.error != "mismatch":
+            if ended is None:
+                found.undecided.append(f"{begun.place}: the {begun.f} has no response")
+            elif ended.type is not OpType.OK and ended.error != "mismatch":
                 found.add("unavailable", f"{begun.f} did not succeed: {ended.error}", begun, ended)
         if not operations:
             found.undecided.append("nothing to check: the history has no operation")

@@ -70,6 +70,8 @@ class Bank:
                 found.add("negative-balance", f"account {account} has the balance {balances[account]:,}", op)
         if not any(balances for _, balances in reads):
             found.undecided.append("nothing to check: no read returned balances")
+        elif given is None and len(reads) == len(usual):
+            found.undecided.append("a single read has no total to compare with: pass the total to --initial")
         return found.verdict({"reads": len(reads)})
 
 

@@ -24,7 +24,7 @@ from seatrial.checkers.txn.search import SearchTooLong
 from seatrial.checkers.txn.topological import Arc, TopologicalOrder
 from seatrial.history import History, Json
 
-NOT_A_PROOF: Final = "the search for an order of the operations reached its limit, so a pass is not a proof"
+SEARCH_LIMIT: Final = "the search for an order of the operations reached its limit; use fewer clients or operations"
 _SHOWN_MAX: Final = 12  # the operations that an anomaly of the search refers to
 
 
@@ -51,7 +51,7 @@ class Sessions:
             try:
                 found.extend(_violations(columns, steps, evidence.history))
             except SearchTooLong:
-                stats["notes"] = [NOT_A_PROOF]
+                undecided[key] = SEARCH_LIMIT
         found.undecided += [*undecided.values()][:1]
         stats["anomalies"] = found.counts.total()
         return found.verdict(stats, doubt="" if stats["reads"] else "nothing to check: no read succeeded")

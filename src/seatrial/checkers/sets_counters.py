@@ -73,8 +73,8 @@ class Adding:
             except BadValue as error:
                 found.undecided.append(str(error))
         adds, reads = sum(len(here.adds) for here in added.values()), sum(len(here.reads) for here in added.values())
-        notes = {"notes": [ONLY_BOUNDS]} if any(here.only_bounds for here in added.values()) else {}
-        return found.verdict({"adds": adds, "reads": reads, **notes})
+        doubt = ONLY_BOUNDS if any(here.only_bounds for here in added.values()) else ""
+        return found.verdict({"adds": adds, "reads": reads}, doubt=doubt)
 
 
 def _by_key(history: History) -> dict[str | None, _Added]:

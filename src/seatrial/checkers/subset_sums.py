@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 WIDTH_MAX: Final = 1 << 20  # Sums in a range of this width are a bit set.
 LISTED_MAX: Final = 1 << 12  # Sums in a wider range are listed, up to this many.
-ONLY_BOUNDS: Final = "some reads were compared only with their bounds, because the additions have too many sums"
+ONLY_BOUNDS: Final = "the additions with an unknown outcome have too many sums to check each read; add smaller numbers"
 
 
 class SubsetSums(NamedTuple):

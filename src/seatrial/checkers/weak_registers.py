@@ -21,7 +21,7 @@ from seatrial.checkers.findings import Findings
 from seatrial.checkers.interleaving import conflict
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.columns import REGISTER_OPERATIONS, MalformedHistory, columns_by_key
-from seatrial.checkers.sessions import NOT_A_PROOF, Sessions, steps_of, unordered
+from seatrial.checkers.sessions import SEARCH_LIMIT, Sessions, steps_of, unordered
 from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.txn.ops import TRANSACTION, Identity, identity, shown
 from seatrial.checkers.txn.rw_register import RwRegister
@@ -60,10 +60,6 @@ class WeakRegisters:
         if self.name == "eventual":
             return converged
         ordered = SessionOrder(self.name, self.initial).check(evidence)
-        if ordered.validity is Validity.UNKNOWN:  # If values repeat, the strongest level can still prove this one.
-            linear = Linearizability(initial=self.initial).check(evidence)
-            if linear.validity is Validity.VALID:
-                return replace(linear, checker=self.name)
         return converged if converged.anomalies and not ordered.anomalies else ordered
 
 
@@ -207,6 +203,15 @@ class SessionOrder:
     ignores_deleted_keys: bool = False
 
     def check(self, evidence: Evidence) -> Verdict:
+        verdict = self._check_order(evidence)
+        has_reads = any(op.f in ("read", "cas") and op.type is OpType.OK for op in evidence.history)
+        if verdict.validity is not Validity.UNKNOWN or not has_reads:
+            return verdict
+        # If values repeat or the search gives up, the strongest level can still prove this one.
+        linear = Linearizability(initial=self.initial).check(evidence)
+        return replace(linear, checker=self.name) if linear.validity is Validity.VALID else verdict
+
+    def _check_order(self, evidence: Evidence) -> Verdict:
         history = in_sessions(evidence.history)
         deleted = {op.key for op in history if op.f == "delete"} if self.ignores_deleted_keys else set()
         if deleted:
@@ -219,12 +224,13 @@ class SessionOrder:
             members = conflict(steps_of(registers, history), is_cas_atomic=True)
         except SearchTooLong:
             anomalies = self._cycles(history)
-            verdict = replace(verdict, stats={**verdict.stats, "notes": [] if anomalies else [NOT_A_PROOF]})
         else:
             if not members:
                 return verdict
             anomalies = self._cycles(history) or (unordered(members, registers, history),)
-        return Findings(self.name, anomalies).verdict({**verdict.stats, "anomalies": len(anomalies)})
+        return Findings(self.name, anomalies).verdict(
+            {**verdict.stats, "anomalies": len(anomalies)}, doubt=SEARCH_LIMIT
+        )
 
     def _cycles(self, history: History) -> Sequence[Anomaly]:
         """Return the violations that involve no mismatch, with the explanations of the transaction checker.

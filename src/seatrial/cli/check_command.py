@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from seatrial.checkers import verdict_text
 from seatrial.checkers.base import Checker, Validity, Verdict, merge
 from seatrial.checkers.budget import OutOfBudget, budget, default_memory_bytes
-from seatrial.checkers.check_file import judge, judge_suspects
+from seatrial.checkers.check_file import STALE_READ, judge, judge_suspects
 from seatrial.checkers.formats.decoding import UnreadableHistory
 from seatrial.checkers.formats.loader import StoredHistory, history_in, load
 from seatrial.checkers.linear.checker import Linearizability
@@ -28,7 +28,7 @@ from seatrial.exit_status import EXIT_STATUS, UNKNOWN, error_object, print_error
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.record.directory import Listing, only_run_in
 from seatrial.harness.trial.settings.model import BadTrial
-from seatrial.history import Json
+from seatrial.history import Json, MalformedRecord
 from seatrial.inputs.plugins import BadExtension
 from seatrial.text.ending import row
 from seatrial.text.screen import as_text, first_screen
@@ -37,7 +37,6 @@ from seatrial.text.terminal import printable, printable_line
 if TYPE_CHECKING:
     from seatrial.harness.workloads.key_scope import ScopedChecker
 
-_ONLY_HISTORY = "only the history is checked here; the test's verdict, which covers its nodes too, is in verdict.json"
 _LISTED_MAX: Final = 50
 
 
@@ -51,6 +50,7 @@ def check_command(
     consistency: str | None = None,
     initial: str | None = None,
     durability: bool = False,
+    ignore: Sequence[str] = (),
     verbose: bool = False,
     time_limit_s: float | None = None,
     memory_limit_bytes: int | None = None,
@@ -62,31 +62,42 @@ def check_command(
     if of_finding := only_run_in(path, "check"):
         path = of_finding.root
     run = RunDirectory(path) if (path / "trial.toml").exists() and (path / "history.jsonl").exists() else None
-    if run is not None and model is None and initial is None and not durability:
+    if run is not None and model is None and initial is None and not durability and not ignore:
         return _check_run(run, json, allow_code, consistency, report, time_limit_s, memory_limit_bytes, verbose)
-    model = model or "kv"
-    is_of_test = run is None and (path / "verdict.json").is_file()
-    warnings = [_ONLY_HISTORY] if is_of_test else []
+    is_model_chosen, model = model is not None, model or "kv"
+    test = RunDirectory(path) if run is None and (path / "verdict.json").is_file() else None
+    warnings: list[str] = []
     events, stored = 0, None
     try:
         known, named = by_model(model), model_named(model)
         if consistency is not None:
             _require_level(consistency, [known])
         start = None if initial is None else _initial_value(initial, known)
+        if needed := sorted(named.operations.intersection(ignore)):
+            raise BadTrial(f"--ignore {needed[0]}: the model {model} needs this operation")
         path = history_in(path)
+        origin = RunDirectory(path.parent)
+        is_of_run = path == origin.history and origin.trial.exists()
         with progress_bar(), budget(seconds=time_limit_s, memory_bytes=memory_limit_bytes or default_memory_bytes()):
             quick = (
                 None
-                if run
+                if is_of_run or ignore
                 else judge_suspects(path, model, consistency=consistency, initial=start, durability=durability)
             )
-            stored = quick[0] if quick else load(path, named.operations, needs_invocations=named.needs_invocations)
-            warnings = [*warnings, *stored.warnings]
+            stored = (
+                quick[0]
+                if quick
+                else load(path, named.operations, needs_invocations=named.needs_invocations, ignore=ignore)
+            )
+            stored = _with_end_of_run(stored, origin, ignores=bool(ignore)) if is_of_run else stored
+            warnings = [*stored.warnings, *([f"it is cut off: {stored.cut_off}"] if stored.cut_off else [])]
             events = stored.whole.events if stored.whole else len(stored.ops)
             parts, level = _as_in_run(run, stored, known, allow_code) if run else ([stored], None)
             check = partial(judge, model=model, consistency=consistency or level, initial=start, durability=durability)
             check = partial(check, seconds_max=time_limit_s, memory_bytes_max=memory_limit_bytes)
             verdict = quick[1] if quick else _combined([*map(check, parts)])
+        if not is_model_chosen and verdict.validity is Validity.VALID and (reason := _unchecked(verdict, test)):
+            verdict = replace(verdict, validity=Validity.UNKNOWN, reason=reason)
     except (UnknownModel, BadExtension) as error:
         raise BadTrial(str(error)) from error
     except (OutOfBudget, MemoryError) as limit:
@@ -110,6 +121,41 @@ def check_command(
         render_history(*_for_report(stored, verdict), report)
         print(printable(f"report  {report}"), file=sys.stderr)
     return EXIT_STATUS[verdict.validity.name]
+
+
+def _with_end_of_run(stored: StoredHistory, run: RunDirectory, *, ignores: bool) -> StoredHistory:
+    """Return a run's history with the time from which its reads are final, or as cut off. Raises UnreadableHistory."""
+    from seatrial.harness.trial.judge.run_record import Observations
+
+    try:
+        observed = Observations.load(run)
+    except MalformedRecord as error:
+        raise UnreadableHistory(str(error)) from error
+    is_whole = run.verdict.exists() if observed is None else ignores or len(stored.ops) >= observed.events
+    if not is_whole:
+        reason = stored.cut_off or "the run did not record all of it"
+        return replace(stored, cut_off=reason, complete_events=len(stored.ops))
+    return replace(stored, faults_ns=0 if observed is None else observed.faults_ns)
+
+
+def _unchecked(verdict: Verdict, test: RunDirectory | None) -> str:
+    """Return why a pass of the default model does not cover the file or the test's directory, or an empty string."""
+    if others := [name for name in verdict.unknown_operations if name != STALE_READ]:
+        return (
+            f"the default model kv does not check {', '.join(others)}: check each kind of operation with its --model, "
+            "or pass --model kv to check only the registers"
+        )
+    if test is None:
+        return ""
+    from seatrial.harness.output.report.summary import MalformedVerdict, load_summary
+
+    try:
+        validity = load_summary(test.verdict).validity
+    except MalformedVerdict as error:
+        return str(error)
+    if validity == "VALID":
+        return ""
+    return f"the history is valid, but the test, which also watched the nodes, was {validity}: see {test.verdict}"
 
 
 def _for_report(stored: StoredHistory | None, verdict: Verdict) -> tuple[StoredHistory | None, Verdict]:
@@ -284,7 +330,6 @@ def report_command(root: Path, *, json: bool = False, allow_code: bool = False) 
     from seatrial.harness.output.report.console import Console
     from seatrial.harness.output.report.html import render
     from seatrial.harness.trial.judge.stored_run import check_run
-    from seatrial.history import MalformedRecord
 
     run = RunDirectory(root)
     was_cut_short = run.trial.exists() and run.history.exists() and not run.verdict.exists()
@@ -301,7 +346,6 @@ def report_command(root: Path, *, json: bool = False, allow_code: bool = False) 
 
 def _report_findings(root: Path, listing: Listing, *, json: bool) -> int:
     from seatrial.harness.output.report.html import render
-    from seatrial.history import MalformedRecord
 
     try:
         pages = [render(RunDirectory(run), may_have_moved=True) for run in listing.runs_in(root)]

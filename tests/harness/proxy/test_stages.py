@@ -501,7 +501,8 @@ def test_no_change_of_toxics_loses_or_reorders_a_byte(steps: list[tuple[str, Any
 def test_every_type_survives_any_number(type_name: str) -> None:
     """Zero, negative and huge attributes: no exception, no endless loop."""
     for value in (0, -1, -(10**12), 10**12):
-        attributes = {name: value for name, default in TYPES[type_name].defaults.items() if default != ""}
+        attributes = {name: value for name, default in TYPES[type_name].defaults.items() if type(default) is int}
+        attributes |= {name: 0.5 for name, default in TYPES[type_name].defaults.items() if type(default) is float}
         bench = Bench({"type": type_name, "attributes": attributes})
         bench.send(b"x" * 300)
         bench.link.source_end(End.FIN)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import csv
 import json
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from seatrial.checkers.formats.decoding import LINE_BYTES_MAX, UnreadableHistory
@@ -23,10 +23,11 @@ _TYPES: Final = frozenset({"invoke", "ok", "fail", "info"})
 _ABOVE_MAX: Final = 10  # lines allowed above the header, such as a title
 
 
-def rows(text: str) -> Iterator[tuple[int, dict[str, Json]]] | None:
+def rows(text: str, cut_at: Callable[[int], None], *, ends_line: bool) -> Iterator[tuple[int, dict[str, Json]]] | None:
     """Return (line number, row by column name) for each row, or None if there is no header.
 
-    A short row contains only the cells that are present. Raises UnreadableHistory.
+    A short row contains only the cells that are present. If the last row has no line break and is shorter than all
+    others, or ends inside quotes, it is truncated, and its line is passed to `cut_at`. Raises UnreadableHistory.
     """
     csv.field_size_limit(max(csv.field_size_limit(), LINE_BYTES_MAX))
     lines = text.split("\n")
@@ -36,7 +37,7 @@ def rows(text: str) -> Iterator[tuple[int, dict[str, Json]]] | None:
             if _NEEDED.issubset(names) or has_interval([*names, "type"]):
                 if twice := next((name for name, count in Counter(names).items() if name and count > 1), None):
                     raise UnreadableHistory(f"the header has the column {twice} twice", number)
-                return _rows(lines, number, names, delimiter)
+                return _rows(lines, number, names, delimiter, None if ends_line else cut_at)
     return None
 
 
@@ -45,18 +46,24 @@ def _name(title: str) -> str:
     return title.partition("(")[0].strip().removeprefix(":").replace(" ", "_").lower()
 
 
-def _rows(lines: list[str], header: int, names: list[str], delimiter: str) -> Iterator[tuple[int, dict[str, Json]]]:
+def _rows(
+    lines: list[str], header: int, names: list[str], delimiter: str, cut_at: Callable[[int], None] | None
+) -> Iterator[tuple[int, dict[str, Json]]]:
     # An empty line is added, so that a row ends after the last line only if one of its quotes is still open.
     reader = csv.reader((f"{line}\n" for line in (*lines[header:], "")), delimiter=delimiter)
-    line = header + 1
+    line, shortest = header + 1, len(names)
     for cells in reader:
         last = header + reader.line_num
+        if cut_at and line == len(lines) and (last > line or len(cells) < shortest):
+            cut_at(line)
+            return
         if last > line and (last > len(lines) or _hides_rows(cells, len(names), delimiter)):
             raise UnreadableHistory("a quote is not closed, so the following rows would be part of its cell", line)
         if any(map(str.strip, cells[len(names) :])):
             why = f"the row has {len(cells)} cells and the header {len(names)}; quote cells with a {delimiter!r}"
             raise UnreadableHistory(why, line)
         if any(map(str.strip, cells)):
+            shortest = min(shortest, len(cells))
             yield line, dict(zip(names, map(_value, cells), strict=False))
         line = last + 1
 

@@ -13,10 +13,10 @@ import lzma
 import zipfile
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from io import BufferedReader, BytesIO
+from io import BufferedReader, BytesIO, RawIOBase
 from json import detect_encoding
 from pathlib import Path
-from typing import IO, Final, cast
+from typing import IO, Any, Final, cast
 
 from seatrial.checkers.budget import progress
 from seatrial.inputs.python_packages import install_command
@@ -41,18 +41,24 @@ class UnreadableHistory(ValueError):
 
 
 class StoredText:
-    """The text of a file. Call `blocks()` once. Afterwards, `torn` says whether its compressed data was truncated."""
+    """The text of a file. Call `blocks()` once, and read the attributes afterwards.
+
+    Attributes:
+        torn: Why the file is known to be cut off at an arbitrary byte, or an empty string.
+        ends_line: Whether the text ends with a line break.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self.torn = False
+        self.torn = ""
+        self.ends_line = True
         self._is_packed = False
 
     def blocks(self) -> Iterator[bytes]:
         """Yield UTF-8 without a byte-order mark, within the limits. Raises OSError, UnreadableHistory."""
         size = self._path.stat().st_size  # The size of a pipe is 0.
         allowed = min(UNPACKED_BYTES_MAX, max(LINE_BYTES_MAX, size * EXPANSION_MAX) if size else UNPACKED_BYTES_MAX)
-        total = length = 0
+        total, length, last = 0, 0, b""
         for block in self._decoded():
             total += len(block)
             end = max(block.rfind(b"\n"), block.rfind(b"\r"))
@@ -61,7 +67,12 @@ class StoredText:
                 raise UnreadableHistory(f"a line is longer than the limit of {LINE_BYTES_MAX >> 20} MiB")
             if self._is_packed and total > allowed:
                 raise UnreadableHistory(f"it unpacks to more than the limit of {allowed >> 20:,} MiB; unpack it first")
+            if content := block.rstrip(b"\0"):
+                self.ends_line = content.endswith((b"\n", b"\r"))
+            last = block or last
             yield block
+        if last.rstrip().endswith(b"\0"):  # A power loss leaves zeros in place of the last lines.
+            self.torn = "it ends with zero bytes"
 
     def excerpt(self, wanted: Sequence[int]) -> Iterator[bytes]:
         """Yield the text with only the `wanted` lines, which are in ascending order. All other lines are empty."""
@@ -93,12 +104,14 @@ class StoredText:
                     why = f"the file starts as {encoding} but contains invalid data: {error}"
                     raise UnreadableHistory(why) from error
                 block = self._read(plain)
+            if decoder is not None and decoder.getstate()[0]:
+                self.torn = "its last character is truncated"
 
     def _read(self, plain: IO[bytes]) -> bytes:
         try:
             return cast(BufferedReader, plain).read1(BLOCK_BYTES)
         except EOFError:
-            self.torn = True
+            self.torn = "the compressed file is truncated"
             return b""
         except Exception as error:  # each compression library has its own exception
             if isinstance(error, OSError) and error.errno is not None:
@@ -152,4 +165,30 @@ def _zstandard(packed: IO[bytes]) -> IO[bytes]:
     except ImportError:
         remedy = f"unpack it first, or {install_command('zstandard')}"
         raise UnreadableHistory(f"it is compressed with zstd: {remedy}") from None
-    return BufferedReader(zstandard.ZstdDecompressor().stream_reader(packed, read_across_frames=True))
+    return BufferedReader(_ZstandardFrames(packed, zstandard.ZstdDecompressor()))
+
+
+class _ZstandardFrames(RawIOBase):
+    """A reader that raises EOFError for a truncated frame, which the library's own reader takes for the end."""
+
+    _STEP_BYTES: Final = 1024  # This many unpack to at most 32 MiB.
+
+    def __init__(self, packed: IO[bytes], decompressor: Any) -> None:
+        self._packed, self._decompressor = packed, decompressor
+        self._frame = decompressor.decompressobj()
+        self._text = BytesIO()
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        while not (size := self._text.readinto(buffer)):
+            data = (self._frame.eof and self._frame.unused_data) or self._packed.read(self._STEP_BYTES)
+            if not data:
+                if self._frame.eof:
+                    return 0
+                raise EOFError
+            if self._frame.eof:
+                self._frame = self._decompressor.decompressobj()
+            self._text = BytesIO(self._frame.decompress(data))
+        return size

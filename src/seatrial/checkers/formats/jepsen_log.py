@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from seatrial.checkers.formats.decoding import UnreadableHistory
@@ -25,9 +25,11 @@ def is_log(text: str) -> bool:
     return any(_FIELDS.match(event[2]) for event in _EVENT.finditer(text))
 
 
-def events(text: str, warnings: list[str]) -> Iterator[tuple[int, dict[str, Json]]]:
-    """Yield (line number, record) for each event. Raises UnreadableHistory."""
+def events(text: str, cut_at: Callable[[int], None], *, ends_line: bool) -> Iterator[tuple[int, dict[str, Json]]]:
+    """Yield (line number, record) for each event, and pass a truncated line to `cut_at`. Raises UnreadableHistory."""
     lines = text.split("\n")
+    if not ends_line and not is_log(lines[-1]):  # A logger ends every line.
+        cut_at(len(lines))
     for number, line in enumerate(lines, 1):
         if event := _EVENT.search(line):
             if (record := _record(event[2])) is not None:
@@ -35,7 +37,7 @@ def events(text: str, warnings: list[str]) -> Iterator[tuple[int, dict[str, Json
             elif not event[1].isdigit():
                 continue  # the value of a fault can span lines, and no verdict depends on it
             elif number == len(lines):
-                warnings.append(f"line {number} is truncated; the lines before it were checked")
+                cut_at(number)
             else:
                 raise UnreadableHistory(
                     "damaged: an event must have a process, a :type, an :operation and a value", number

@@ -57,13 +57,18 @@ the message names the field:
 - An anomaly depends on any other unknown flag of a `cas` that is only marked as ok, or on an unclear `error` of `{}`.
 - A write has an unknown field and no value, and there is an anomaly or no write has a value.
 
+If no record has a key, the verdict is also UNKNOWN if an unknown field divides the operations into groups, as a key
+does. The same holds if no record has a time or an index, and an unknown field looks like a time and contradicts the
+order of the lines. Rename such a field, or pass its name to `--ignore`.
+
 Other unknown fields only cause a warning. An event with a `type` may also use the names above for its value, or to say
 that a `cas` did not swap. An anomaly that rests on such a field names it.
 
 **Pairing.** A response belongs to its client's request. If a client has several requests in flight, `f`, `key` and
 `value` identify the right one. If these fields are ambiguous, the verdict is UNKNOWN and names the line. The verdict is
 also UNKNOWN for a response that has no request or contradicts it, and for an operation that the model does not have. An
-anomaly on another key still makes the verdict INVALID.
+anomaly on another key still makes the verdict INVALID. If an operation neither reads nor changes data, such as
+`commit`, pass its name to `--ignore`.
 
 **Abandoned requests.** If a client sends a new request and never gets a response to its previous one, the previous
 request may take effect at any time, or never. Seatrial does not treat requests as abandoned if any client received
@@ -72,9 +77,18 @@ responses out of order, because such clients have several requests in flight.
 **Files** can be JSON, EDN (such as Jepsen's `history.edn`) or a table. JSON objects are one per line or in an array. A
 table has the field names as its header, and its cells are separated by commas, semicolons or tabs. An empty cell has no
 value. The text may be UTF-8 or UTF-16, and may be compressed (gzip, bzip2, xz, zstd, zip).
-If the last line is truncated, the rest is
-checked, with a warning. Any earlier damaged line is an error. A duplicate record, as from overlapping exports, counts
-once.
+A damaged line is an error, unless it is the last one and is merely truncated. A duplicate record, as from overlapping
+exports, counts once.
+
+**Files that are cut off.** A file is cut off if its last record or its compressed data is truncated, if its array is
+not closed, or if it ends with zero bytes. Its verdict is INVALID if the missing records cannot explain an anomaly, and
+otherwise UNKNOWN. They can explain a loss, because the last reads need not be the final ones. Unless the events of the
+clients alternate in the order of time, they can also explain a read of a value that no write stored, and a stale read
+if the history deletes keys or repeats values. A cut between two lines of plain text cannot be seen, nor can one within
+the last value of a table or a log.
+
+**Files without values.** The verdict is UNKNOWN if no write has a value, or if nothing is written and no read returns a
+value.
 
 **Other tools' runs.** You can pass a directory in place of its history: a Seatrial run, or a Jepsen or Maelstrom test.
 For a whole `store` directory, the latest test is used. Seatrial also reads Jepsen's `jepsen.log` and `history.txt`. For
@@ -94,8 +108,8 @@ A warning mentions these conversions. A `cas` may use
 `:write` may stand for `:r` and `:w`. They are checked for Adya's anomalies under Elle's names, at the level that
 `--consistency` names. Each value must be written to a key only once, except in `multi-register`. If the reads do not
 determine the order of writes, Seatrial searches for a valid order. The search is exact, and limited to 12
-million steps plus 1,000 for each transaction. Beyond that, it covers windows of 200 transactions, and the verdict says
-how many it covered. Levels without real-time
+million steps plus 1,000 for each transaction. Beyond that, it covers windows of 200 transactions, and the verdict is
+UNKNOWN unless it finds an anomaly. Levels without real-time
 constraints need only the completions, and a history without invocations is checked at `strong-session-serializable` by
 default. Completions are also enough for the models
 `bank`, `unique-ids`, `long-fork`, `total-queue` and `eventual-counter`.
@@ -106,12 +120,14 @@ the order across polls is not checked, because a rebalance may move the position
 Transactions that read each other's records are an anomaly (G1c). Interleaved writes (G0) are not, because Kafka does
 not isolate writes.
 
-**Lost writes.** An isolation level without real time allows a last read that misses acknowledged writes. The check
-mentions such writes, and `--durability` makes them an anomaly.
-`seatrial run` always treats them as an anomaly.
+**Lost writes.** An acknowledged write that the final reads miss is an anomaly at every isolation level. A read is final
+if it has Jepsen's flag `:final? true`, or if it follows the faults and the writes in the directory of a Seatrial run.
+Any other last read may be merely stale, which a level without real time allows. The check mentions such reads, and
+`--durability` treats them as final.
 
 **Initial values.** `--initial` gives the value that registers and counters start with, as JSON. For `bank` it is the
-total or the opening balances; without it, every read must have the most common total.
+total or the opening balances; without it, every read must have the most common total. If an initial value would explain
+a read, the verdict suggests it.
 
 **Limits.** `--time-limit` and `--memory-limit` apply to the whole check. Anything undecided by then is UNKNOWN, and
 anomalies that were found are reported. By default the search for an order stops after 60 s, and the check may use
@@ -124,8 +140,10 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import groupby
 from operator import is_
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
@@ -133,7 +151,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 from msgspec.structs import replace
 
 from seatrial.checkers.budget import can_use_numpy, paused_gc
-from seatrial.checkers.formats import jepsen_kafka
+from seatrial.checkers.formats import jepsen_kafka, misnamed_fields
 from seatrial.checkers.formats.decoding import UnreadableHistory
 from seatrial.checkers.formats.fast_jsonl import NotPlain, PlainOps
 from seatrial.checkers.formats.hints import TwinKeys, keys_in, twin_keys
@@ -203,6 +221,10 @@ class StoredHistory:
     requests: Sequence[int] = ()  # if there are guesses: for each event, the position of its invocation, or -1
     readings: Sequence[tuple[StoredOp, Reading]] = ()  # the events whose meaning a further field has decided
     twins: Sequence[TwinKeys] = ()
+    cut_off: str = ""  # what shows that the end of the history is missing, if it is
+    complete_events: int = 0  # if it is cut off: no event is missing before this many
+    misnamed: str = ""  # a message about an unknown field that may hold the keys or the times
+    faults_ns: int = 0  # for the history of a run: when its faults ended
 
     def without_guesses(self) -> StoredHistory:
         """Return the history in which the operations of `guesses` have an unknown outcome."""
@@ -226,17 +248,22 @@ def history_in(path: Path) -> Path:
     )
 
 
-def load(path: Path, operations: Collection[str] = (), *, needs_invocations: bool = True) -> StoredHistory:
+def load(
+    path: Path, operations: Collection[str] = (), *, needs_invocations: bool = True, ignore: Collection[str] = ()
+) -> StoredHistory:
     """Read a history from a file. Raises OSError or UnreadableHistory.
 
     `operations` names the operations of the model that will check the history. If `needs_invocations` is false, the
-    file may contain only completions.
+    file may contain only completions. `ignore` names operations and unknown fields to leave out.
     """
     with paused_gc():
-        if path.is_file():  # a pipe can be read only once
+        if path.is_file() and not ignore:  # a pipe can be read only once
             with contextlib.suppress(NotPlain):
                 return _load_plain(path, operations)
-        return _load_any(read_records(path), operations, needs_invocations=needs_invocations)
+        records = read_records(path)
+        if ignore:
+            records.drop(ignore)
+        return _load_any(records, operations, needs_invocations=needs_invocations)
 
 
 def load_suspects(path: Path, model: str = "list-append", initial: Json = None) -> StoredHistory | None:
@@ -297,7 +324,10 @@ def _load_any(
         knows_locks = not operations or "acquire" in operations
         records.warnings += translate(records.ops, transactions=TRANSACTION in operations, locks=knows_locks)
     has_real_time = has_invocations or has_times(records.ops)
+    misnamed = _misnamed(records) if records.columns else ""
+    has_positions = bool(records.cut_off) and _has_positions(records.ops)
     ops = put_in_order(records.ops, records.warnings, trusts_times=trusts_times or records.has_intervals)
+    is_prefix = bool(records.cut_off) and has_invocations and not records.has_intervals and ops is records.ops
     if has_real_time or TRANSACTION in operations:
         ops = ops if has_invocations else _with_invocations(ops)
         pairs = pair_by_line(ops) if records.has_intervals else pair(ops)
@@ -324,7 +354,45 @@ def _load_any(
         requests=requests if records.guesses else (),
         readings=records.readings,
         twins=twins,
+        cut_off=records.cut_off,
+        complete_events=_complete_events(ranked, has_positions=has_positions) if is_prefix else 0,
+        misnamed=misnamed,
     )
+
+
+def _has_positions(ops: Sequence[StoredOp]) -> bool:
+    """Return whether times or indexes order the events. Call this before `put_in_order`, which assigns times."""
+    return has_times(ops) or any(op.index is not None for op in ops)
+
+
+def _complete_events(ops: Sequence[StoredOp], *, has_positions: bool) -> int:
+    """Return the number of events that certainly precede the missing ones, in a file whose lines are in order."""
+    if not has_positions:
+        return len(ops)
+    turns = [client for client, _ in groupby(op.client for op in ops)]
+    if len(turns) == len({*turns}):  # The files of the clients may have been concatenated.
+        return 0
+    times = [op.time_ns for op in ops]
+    return len(ops) if len({*times}) == len(ops) else bisect_left(times, times[-1])
+
+
+def _misnamed(records: StoredRecords) -> str:
+    """Return a message about an unknown field that may hold the keys or the times, or an empty string."""
+    ops = records.ops
+    doubted = {name for _, guess in records.guesses for name in guess.fields}
+    columns = {name: column for name, column in records.columns.items() if name not in doubted}
+    found = {}
+    if all(op.key is None and op.f != TRANSACTION for op in ops) and not jepsen_kafka.is_kafka(ops):
+        found["key"] = misnamed_fields.as_key(columns, sum(op.type is OpType.INVOKE for op in ops) or len(ops))
+    if not _has_positions(ops):
+        found["time"] = misnamed_fields.as_time(columns, len(ops))
+    for usual, name in found.items():
+        if name:
+            return (
+                f"no record has a {usual}, but the field {name!r:.60} looks like one; rename it to {usual}, or else "
+                f"pass --ignore {name:.60}"
+            )
+    return ""
 
 
 def _warning_about(twins: Sequence[TwinKeys]) -> list[str]:

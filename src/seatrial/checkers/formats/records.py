@@ -1,7 +1,7 @@
 """Reads the records of a stored history, with their line numbers, from JSON, EDN, a table or Jepsen's log.
 
-Invariant: a record that is cut off by the end of the file is dropped with a warning. Any other damage is an error. Both
-name the line.
+Invariant: a record that is cut off by the end of the file is dropped, and `cut_off` says so. Any other damage is an
+error. Both name the line.
 """
 
 from __future__ import annotations
@@ -9,7 +9,8 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TypeAlias
@@ -25,13 +26,14 @@ from seatrial.checkers.formats.unknown_values import counters_in, marks_of_succe
 from seatrial.history import Json, OpType
 from seatrial.text.wording import plural
 
-_BLANK: Final = b" \t\r\n\0"  # a power loss leaves zeros in place of the last lines
+_BLANK: Final = b" \t\r\n\0"
 _NOT_CLIENTS: Final = ("nemesis", ":nemesis")  # Jepsen records its faults among the operations
 _Decode: TypeAlias = Callable[[str, int], tuple[Json, int]]  # (text, position) -> (value, end position)
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
 _AS_SQUARE: Final = bytes.maketrans(b"{}", b"[]")
 _FIELDS_OF: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _BETWEEN: Final = re.compile(r"[\s,\[\]]*")
+_COMMENT: Final = re.compile(r";.*")
 
 
 class StoredOp(msgspec.Struct, gc=False):
@@ -74,7 +76,10 @@ class StoredRecords:
 
     ops: list[StoredOp] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    cut_off: str = ""  # what shows that the end of the file is missing, if it is
     fields: tuple[str, ...] = ()  # field names of the first record
+    # For each unknown field, the client and the value of each event that lacks a key or a time.
+    columns: dict[str, list[tuple[Json, Json]]] = field(default_factory=lambda: defaultdict(list))
     faults: list[StoredOp] = field(default_factory=list)  # the events of Jepsen's nemesis
     has_intervals: bool = False  # each record was a whole operation, so its two events have the same line
     edn_strings: set[str] | None = None  # None unless the file is EDN, in which any other text was a keyword
@@ -97,7 +102,7 @@ class StoredRecords:
         for op, line in zip(ops, lines, strict=True):
             op.line = line
             if op.f not in names:
-                names[op.f] = op.f.strip().removeprefix(":").lower()
+                names[op.f] = _operation_name(op.f)
             op.f = names[op.f]
             if op.f == "txn" and type(op.value) is list:
                 normalize(op.value)
@@ -109,14 +114,39 @@ class StoredRecords:
             (self.faults if op.client in _NOT_CLIENTS else self.ops).append(op)
 
     def note_extras(self, op: StoredOp, event: Json) -> None:
-        if isinstance(event, dict) and (extras := extras_of(event, OWN_FIELDS)):
+        if not isinstance(event, dict):
+            return
+        if extras := extras_of(event, OWN_FIELDS):
             self.extras.append((op, extras))
+        if op.key is None or op.time_ns is op.time is op.timestamp is None:
+            self._note_columns(op, {name: event[name] for name in event if name not in OWN_FIELDS})
+
+    def _note_columns(self, op: StoredOp, unknown: Mapping[str, Json]) -> None:
+        client = op.process if op.client is None else op.client
+        for name, value in unknown.items():
+            if name and type(value) in (str, int, float) and client not in _NOT_CLIENTS:
+                self.columns[name].append((client, value))
+
+    def cut_at(self, line: int) -> None:
+        self.cut_off = f"line {line} is truncated"
+
+    def drop(self, names: Collection[str]) -> None:
+        """Remove the operations and the unknown fields that have these names."""
+        operations = {_operation_name(name) for name in names}
+        kept = [op for op in self.ops if op.f not in operations]
+        if len(kept) < len(self.ops):
+            self.warnings.append(f"ignored {plural(len(self.ops) - len(kept), 'event')}, as --ignore asks")
+        self.ops = kept
+        self.guesses = [(op, guess) for op, guess in self.guesses if op.f not in operations]
+        self.columns = {name: column for name, column in self.columns.items() if name not in names}
 
     def add_interval(self, record: dict[str, Json], line: int, place: int | str) -> None:
         """Append the events of a whole operation. Raises UnreadableHistory."""
         interval = intervals.read(record, line, lambda key, result: (key_text(key), repr(result)) in self.stored)
         ops = [_event(one, line) for one in interval.events]
         self.ignored |= dict.fromkeys(interval.ignored)
+        if ops[0].key is None:
+            self._note_columns(ops[0], interval.ignored)
         self._counters.update(counters_in(interval.ignored))
         if ops[-1].type is OpType.OK and ops[-1].f in spellings.READS and ops[-1].value:
             self._of_successes.update(marks_of_success(interval.ignored))
@@ -207,6 +237,10 @@ class StoredRecords:
             self.ops = list(distinct.values())
 
 
+def _operation_name(f: str) -> str:
+    return f.strip().removeprefix(":").lower()
+
+
 def _stamp(op: StoredOp) -> tuple[Json, ...]:
     return op.index, op.time_ns, op.time, op.timestamp
 
@@ -228,16 +262,15 @@ def read_records(path: Path, only_lines: Sequence[int] | None = None) -> StoredR
         if not block.isspace() and not _add_json_lines(block, numbers, records):
             # An array, multi-line objects or damage. Use the slower parser, which reports exact lines.
             rest = b"".join((block, *(later for _, later in blocks)))
-            _scan(rest, numbers.start, records)
+            _scan(rest, numbers.start, records, text)
             if stored := records.misread_results():
-                _scan(rest, numbers.start, records := StoredRecords(stored=stored))
+                _scan(rest, numbers.start, records := StoredRecords(stored=stored), text)
     records.apply_extras()
     records.settle_guesses()
     records.drop_repeats()
     if records.ops and (unknown := _unknown_fields(records)):
         records.warnings.append(unknown)
-    if text.torn:
-        records.warnings.append("the compressed file is truncated; its intact part was checked")
+    records.cut_off = "" if only_lines is not None else text.torn or records.cut_off
     return records
 
 
@@ -306,13 +339,13 @@ def _unknown_fields(records: StoredRecords) -> str:
     return f"ignored {spellings.unknown_fields(records.ignored)}" if records.ignored else ""
 
 
-def _scan(text: bytes, line: int, records: StoredRecords) -> None:
+def _scan(text: bytes, line: int, records: StoredRecords, file: StoredText) -> None:
     """Parse `text`, which may be in any supported format, and append its records to `records`.
 
-    `line` is the line number at which the text starts in the file.
+    `line` is the line number at which the text starts in `file`, which has been read to its end.
     """
     before, may_be_deep = 0, _may_be_deep(text)
-    for count, (number, value) in enumerate(_values(text, line, records), 1):
+    for count, (number, value) in enumerate(_values(text, line, records, file), 1):
         if isinstance(value, dict):
             records.fields = records.fields or tuple(value)
             if may_be_deep:
@@ -349,29 +382,33 @@ def _event(value: Json, line: int) -> StoredOp:
         raise UnreadableHistory(f"not an operation record: {why}", line) from error
 
 
-def _values(text: bytes, line: int, records: StoredRecords) -> Iterator[tuple[int, Json]]:
-    decoded = _decoded(text, line)
+def _values(text: bytes, line: int, records: StoredRecords, file: StoredText) -> Iterator[tuple[int, Json]]:
+    decoded = _decoded(text, line, file)
     if edn.is_edn(decoded):
         records.edn_strings = edn.strings(decoded)
-        return _objects(decoded, line, records, edn.BETWEEN, edn.decode)
+        return _objects(decoded, line, records, edn.BETWEEN, edn.decode, is_torn=bool(file.torn))
     if decoded and not records.ops and not decoded.lstrip().startswith(("{", "[")):
-        rows = csv_table.rows(decoded)
+        if file.torn and not file.ends_line:  # The rest of a line may look whole, as when 123 has become 12.
+            decoded = decoded.rpartition("\n")[0]
+        ends_line = file.ends_line or bool(file.torn)
+        rows = csv_table.rows(decoded, records.cut_at, ends_line=ends_line)
         if rows is not None:
             return rows
         if jepsen_log.is_log(decoded):
             records.edn_strings = edn.strings(decoded)
-            return jepsen_log.events(decoded, records.warnings)
+            return jepsen_log.events(decoded, records.cut_at, ends_line=ends_line)
         why = "the file is not JSON, EDN, a Jepsen log, or a table with the columns type, f and client"
         raise UnreadableHistory(why, line)
-    return _objects(decoded, line, records, _BETWEEN, json.JSONDecoder().raw_decode)
+    return _objects(decoded, line, records, _BETWEEN, json.JSONDecoder().raw_decode, is_torn=bool(file.torn))
 
 
-def _decoded(text: bytes, line: int) -> str:
+def _decoded(text: bytes, line: int, file: StoredText) -> str:
     text = text.rstrip(_BLANK).replace(b"\r\n", b"\n").replace(b"\r", b"\n")
     try:
         return text.decode()
     except UnicodeDecodeError as error:
         if error.reason == "unexpected end of data":
+            file.torn = file.torn or "its last character is truncated"
             return text[: error.start].decode()
         number = line + text.count(b"\n", 0, error.start)
         why = f"byte 0x{text[error.start]:02x} is not UTF-8; save the file as UTF-8"
@@ -379,11 +416,12 @@ def _decoded(text: bytes, line: int) -> str:
 
 
 def _objects(
-    text: str, line: int, records: StoredRecords, between: re.Pattern[str], decode: _Decode
+    text: str, line: int, records: StoredRecords, between: re.Pattern[str], decode: _Decode, *, is_torn: bool
 ) -> Iterator[tuple[int, Json]]:
     """Yield (line number, object) for each object in a JSON or EDN text that starts on line `line`.
 
     `decode` parses one object. `between` matches the separators, which are white space, commas and array brackets.
+    `is_torn` says that the text is known to be cut off.
     """
     position = counted = 0
     while (found := between.match(text, position)) and (position := found.end()) < len(text):
@@ -392,12 +430,16 @@ def _objects(
         try:
             value, position = decode(text, position)
         except (ValueError, RecursionError) as error:
-            if not records.ops or not _is_torn(text[position:], decode):
+            is_cut = (is_torn and "\n" not in text[position:]) or _is_torn(text[position:], decode)
+            if not records.ops or not is_cut:
                 why = getattr(error, "msg", TOO_LONG if isinstance(error, ValueError) else TOO_DEEP)
                 raise UnreadableHistory(f"damaged: {why}", line) from error
-            records.warnings.append(f"line {line} is truncated; the lines before it were checked")
+            records.cut_at(line)
             return
         yield line, value
+    before, after = (_COMMENT.sub("", one[0]) if one else "" for one in (between.match(text), found))
+    if {*before} & {*"[("} and not {*after} & {*"])"}:
+        records.cut_off = "the list of its records is not closed"
 
 
 def _is_torn(text: str, decode: _Decode) -> bool:

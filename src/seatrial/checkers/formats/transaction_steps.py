@@ -156,9 +156,11 @@ class TransactionSteps(ABC):
 
     def _read(self, text: StoredText) -> None:
         is_edn = is_array = False
+        last = b""
         for numbers, block in whole_lines(text.blocks()):
             if numbers[0] == 1:
                 is_edn, is_array = edn.is_edn(block[:1000].decode(errors="replace")), block.startswith(b"[")
+            last = block.rstrip()[-1:] or last
             events, lines = _events(_unwrapped(block) if is_array else block, numbers, is_edn=is_edn)
             if lines is not numbers:
                 self.other_lines += sorted({*numbers}.difference(lines))
@@ -167,7 +169,8 @@ class TransactionSteps(ABC):
                 self._store(lines=np.arange(numbers.start, numbers.stop, dtype=np.int32) if lines is numbers else lines)
                 self._pair(events)
         self._add_unanswered([*self._in_flight.values()])
-        if text.torn or (self._time > 0 and is_coarse(self._distinct_times, self._events)):
+        is_cut_off = text.torn or (is_array and last != b"]")
+        if is_cut_off or (self._time > 0 and is_coarse(self._distinct_times, self._events)):
             raise NotPlain
 
     def _require_order(self, events: Sequence[_Event]) -> None:

@@ -80,7 +80,7 @@ def _is_zero(value: Json) -> bool:
     return not value or type(value) in (dict, list) or spellings.as_flag(value) is False or _number(value) == 0
 
 
-def _names_no_outcome(field: str) -> bool:
+def names_no_outcome(field: str) -> bool:
     *others, last = [word.lower() for word in _WORD.findall(field)] or [""]
     return spellings.is_metadata(field) or (last in _LAST_WORDS and not any(map(_FAILURE_WORD.match, others)))
 
@@ -95,7 +95,7 @@ def _hint(field: str, value: Json, expected: Collection[Json] | None, depth: int
     name = spellings.plain(field)
     if spellings.as_flag(value) is not None:
         return Hint.LIKELY
-    if value is None or value == "" or _names_no_outcome(field):
+    if value is None or value == "" or names_no_outcome(field):
         return Hint.NONE
     if type(value) in (dict, list):
         parts = value.items() if type(value) is dict else [(field, one) for one in value]

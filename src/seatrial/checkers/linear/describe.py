@@ -117,6 +117,8 @@ class Teller:
         possible = [row for row in self.makers if row.status != FAIL]
         if not self.makers:
             return "phantom-value", f"{deed}, which no client tried to write"
+        if not possible and all(row.start > accused.end for row in self.makers):
+            return "phantom-value", f"{deed}, which no client had tried to write"
         if not possible:
             return "observed-failed-write", f"{deed}, although the only write of that value had definitely failed"
         if all(row.start > accused.end for row in possible):

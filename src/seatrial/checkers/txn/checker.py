@@ -70,7 +70,7 @@ class Transactional:
             return verdict(validity=Validity.UNKNOWN, reason=str(error))
         except OutOfBudget as limit:
             found.undecided.append(str(limit))
-        reason = "; ".join(found.undecided[:3])
+        reason = "; ".join(found.undecided[:3]) or found.search_limit()
         validity = Validity.INVALID if found.shown else Validity.UNKNOWN if reason else Validity.VALID
         return verdict(
             validity=validity, anomalies=tuple(found.shown), reason=reason, stats=found.stats(), examined=found.examined
@@ -216,9 +216,18 @@ class _Found:
         message = lead + "; ".join(because).replace(":; ", ": ")
         self.add(refutation.name, message, [orders.transactions[number] for number in names], argument=argument)
 
+    def search_limit(self) -> str:
+        """Return the reason for UNKNOWN if the search gave up at the level to check, and found no anomaly."""
+        if self.shown or not self._has_gap(self._consistency):
+            return ""
+        return "the search for an order of the writes reached its limit; check a shorter history, or use list-append"
+
     def _is_unproven(self, level: str) -> bool:
         if (proof := levels.proved_by(level)) != level:
             return any(forbids(proof, name) for name in self._counts) or self._is_unproven(proof)
+        return self._has_gap(level)
+
+    def _has_gap(self, level: str) -> bool:
         gaps = levels.implied(level) & self._unproven.keys()
         if level.endswith("serializable"):  # A serial order satisfies all weaker levels too, so they need no search.
             return any(gap.endswith(("serializable", "repeatable-read")) for gap in gaps)

@@ -130,8 +130,15 @@ def check(
         str | None, Option(help="The value that registers or counters start with, or the total of a bank, as JSON.")
     ] = None,
     durability: Annotated[
-        bool, Option("--durability", help="Also require that the last read of each key has every acknowledged write.")
+        bool,
+        Option(
+            "--durability", help="Require that each key's last read has every acknowledged write, like a final one."
+        ),
     ] = False,
+    ignore: Annotated[
+        list[str] | None,
+        Option(help="Leave out an operation or a field that the model does not know, such as commit. Repeatable."),
+    ] = None,
     verbose: Verbose = False,
     json: Json = False,
 ) -> int:
@@ -148,7 +155,7 @@ def check(
     if (history / "requests.json").is_file():
         from seatrial.cli.request_summary import check_stored
 
-        if (model, consistency, initial) != (None, None, None) or durability:
+        if (model, consistency, initial) != (None, None, None) or durability or ignore:
             raise BadTrial(f"{history} explores a request, so --model, --consistency and their like do not apply")
         return check_stored(history, report=report, as_json=json)
     return check_command(
@@ -160,6 +167,7 @@ def check(
         consistency=consistency,
         initial=initial,
         durability=durability,
+        ignore=ignore or (),
         verbose=verbose,
         time_limit_s=None if time_limit is None else parse_duration(time_limit),
         memory_limit_bytes=None if memory_limit is None else _size(memory_limit),
