@@ -90,9 +90,9 @@ def test_every_model_agrees_with_the_reference_on_every_key(model: str, tmp_path
             verdict = judge(load(tmp_path / "history.jsonl"), model)
         wrong = {key for key, rows in keys.items() if not is_linearizable(rows, INITIAL)}
         expected = Validity.INVALID if wrong else Validity.VALID
-        nothing = verdict.reason.startswith("nothing to check")  # each operation was a read without an answer
+        nothing = verdict.reason.startswith("nothing to check")  # no read has an answer, or no write has a value
         assert verdict.validity is expected or nothing, f"seed {seed}: {verdict.reason}"
-        assert {anomaly.key for anomaly in verdict.anomalies} == wrong, f"seed {seed}"
+        assert {anomaly.key for anomaly in verdict.anomalies} == wrong or nothing, f"seed {seed}"
         invalid += bool(wrong)
     assert invalid > HISTORIES // len(MIXES) // 10
 

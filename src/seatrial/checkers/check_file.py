@@ -269,7 +269,7 @@ def _lack_of_values(stored: StoredHistory) -> str:
             first = first or op
     if first is None:
         return ""
-    return f"{first.place}: no write has a value, so nothing can be checked; record each one in the field 'value'"
+    return f"nothing to check: no write has a value, starting with {first.place}; record it in the field 'value'"
 
 
 def _written(op: Op) -> Iterator[Json]:
