@@ -18,10 +18,12 @@ from seatrial.checkers.answers.log import (
     Survey,
     Surveyed,
     SurveyKind,
+    Twinned,
+    TwinsEnded,
 )
 from seatrial.checkers.answers.surveys import ATTEMPTS
 from seatrial.checkers.base import Evidence
-from seatrial.checkers.operations import POLICY, Operations, OperationsRecord
+from seatrial.checkers.operations import POLICY, ComparedObjects, Operations, OperationsRecord
 from seatrial.checkers.problems import Omission
 from seatrial.history import FaultEvent, History
 
@@ -35,6 +37,7 @@ OLD, NEW = {"size": 1}, {"size": 2}
 REFUSED, DISCONNECTED = Failure.REFUSED, Failure.DISCONNECTED
 KILL = FaultEvent(time_ns=50, type="inject", id=0, fault="kill", description="")
 BROKEN = object()  # an error that no standby gives, such as the status 500
+HANGS_UP = object()
 LEADER, FOLLOWER, EITHER = (
     Role.LEADER,
     Role.FOLLOWER,
@@ -45,6 +48,8 @@ LEADER, FOLLOWER, EITHER = (
 def reply(node, value):
     if isinstance(value, Role):
         return Reply((node,), failure=REFUSED, error="no", role=value)
+    if value is HANGS_UP:
+        return Reply((node,), failure=DISCONNECTED, error="closed", is_broken=True)
     if value is BROKEN:
         return Reply((node,), failure=REFUSED, error="HTTP 500", is_broken=True)
     return Reply((node,), failure=value, error="no") if isinstance(value, Failure) else Reply((node,), value)
@@ -298,8 +303,45 @@ def test_a_log_of_other_rules_is_unknown_if_a_racing_change_kept_a_total_from_be
     assert checker.check(Evidence(history=History())).validity.name == validity
 
 
+@pytest.mark.parametrize("missing", ["fails too", "is answered"])
+@pytest.mark.parametrize(("error", "validity"), [(BROKEN, "INVALID"), (REFUSED, "VALID")])
+def test_a_node_may_decline_a_read_from_the_start_but_not_fail_at_it(error, validity, missing):
+    how = {"unused": (None, error if missing == "fails too" else None)}
+    log = [Change("put", "n2"), *survey(OLD, error, at=0, purpose=SurveyKind.CALIBRATION, **how)]
+    record = OperationsRecord(declared=DECLARED, log=[*log, *survey(OLD, error, **how)], policy=POLICY)
+    assert Operations(record).check(Evidence(history=History())).validity.name == validity
+
+
+@pytest.mark.parametrize(("at_first", "validity"), [(HANGS_UP, "UNKNOWN"), (OLD, "VALID")])
+def test_a_node_that_closes_the_connection_counts_as_down_only_if_it_has_ever_responded(at_first, validity):
+    log = [Change("put", "n2"), *survey(OLD, at_first, at=0, purpose=SurveyKind.CALIBRATION, unused=(None, HANGS_UP))]
+    log += survey(OLD, HANGS_UP, unused=(None, HANGS_UP))
+    verdict = Operations(OperationsRecord(declared=DECLARED, log=log, policy=POLICY)).check(Evidence(history=History()))
+    assert verdict.validity.name == validity
+    assert ("node 2 failed at every request of get" in verdict.reason) == (validity == "UNKNOWN")
+
+
+@pytest.mark.parametrize(
+    ("change", "validity"),
+    [(Change("put", "n3"), "VALID"), (Change("put", "n2"), "UNKNOWN"), (Change("compact", "n3"), "UNKNOWN")],
+)
+def test_a_run_must_compare_some_object_across_its_faults(change, validity):
+    checker = ComparedObjects(checker_of([change, Faulted(0), *survey(OLD, OLD)]))
+    assert checker.check(Evidence(history=History(), faults=[KILL])).validity.name == validity
+
+
+def test_a_run_in_which_a_read_has_always_failed_is_no_pass():
+    failures = [reading("n1", 110, [BROKEN, BROKEN], "list")] * ATTEMPTS
+    checker = ComparedObjects(checker_of([*survey(OLD, OLD)[:-1], *failures, Surveyed()], declared=WITH_LIST))
+    assert "nodes 1, 2 failed at every request of list" in checker.check(Evidence(history=History())).reason
+
+
+def test_the_stored_twins_of_a_queue_are_ordinary_objects():
+    twins = [Twinned("n3", "n2", is_for_queue=True), Change("put", "n3"), TwinsEnded(True, is_for_queue=True)]
+    assert judged([*survey(OLD, OLD), *twins]) == judged(survey(OLD, OLD))
+
+
 def test_the_node_that_serves_an_object_may_change():
-    assert not judged(survey(BROKEN, OLD), first=(OLD, BROKEN))[0]
     assert not judged(survey(REFUSED, OLD), first=(OLD, REFUSED))[0]
 
 

@@ -14,13 +14,13 @@ from seatrial.checkers.answers import account
 from seatrial.checkers.answers.anomalies import anomalies_of
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.log import (
-    Change,
     Controlled,
     Declaration,
     Entry,
     Repetition,
     RunSettings,
     StoredEntry,
+    Twinned,
     TwinsEnded,
 )
 from seatrial.checkers.answers.rules import (
@@ -41,7 +41,7 @@ from seatrial.checkers.replays import ReplayedStep
 from seatrial.fault_traits import Trait
 from seatrial.history import OpType
 
-QUEUED_CHANGES: Final = "queued-changes"  # the name of a checker, and so the subject of its doubt
+COMPARED_OBJECTS: Final = "compared-objects"  # the name of a checker, and so the subject of its doubt
 FAILURES_MIN: Final = 3  # Fewer rejections in a row are usual for a change that needs another one first.
 POLICY: Final = "declared-with-headers"  # the name under which a run stores the rules that it has followed
 ENDING: Final = Check("that every request ends", given_by("a declared operation ends"), [REQUEST_HANGS])
@@ -91,10 +91,6 @@ class OperationsRecord:
     repeated: int = 0
     ignored: Sequence[str] = ()
 
-    @property
-    def has_queued_changes(self) -> bool:
-        return any(isinstance(entry, Change) and entry.is_queued for entry in self.log)
-
 
 def _upgraded(record: OperationsRecord) -> tuple[RunSettings, list[Entry]]:
     """Return the settings and the log of a record from any release, in today's form.
@@ -102,6 +98,7 @@ def _upgraded(record: OperationsRecord) -> tuple[RunSettings, list[Entry]]:
     The record is a format of its own, which both a run's observations and its file of answers hold.
     The policies `learned`, `named` and `declared` compared less, and release 0.7 stored none. Such a run did not repeat
     its readings or make twins for every difference that counts today, so the judge must not take those for harmless.
+    Twins that were made to time a queue count as ordinary objects.
     """
     settings = RunSettings(
         declared={one.name: one for one in record.declared},
@@ -109,7 +106,8 @@ def _upgraded(record: OperationsRecord) -> tuple[RunSettings, list[Entry]]:
         is_alone=record.is_alone,
         may_lack_evidence=record.policy != POLICY,
     )
-    log = [TwinsEnded(is_complete=True, keys=one.keys) if isinstance(one, Controlled) else one for one in record.log]
+    entries = (one for one in record.log if not (isinstance(one, Twinned | TwinsEnded) and one.is_for_queue))
+    log = [TwinsEnded(is_complete=True, keys=one.keys) if isinstance(one, Controlled) else one for one in entries]
     return settings, log
 
 
@@ -246,24 +244,25 @@ def _was_accepted_again(operation: str, evidence: Evidence) -> bool:
 
 
 @dataclass(frozen=True)
-class ComparedDespiteQueue:
-    """Requires that a run whose changes were answered with 202 has compared some object across its faults.
+class ComparedObjects:
+    """Requires that each read has worked, and that some object was compared across the run's faults.
 
     This is a checker of its own, because a search needs that only of all its runs together.
     """
 
     operations: Operations
-    name = QUEUED_CHANGES
+    name = COMPARED_OBJECTS
 
     def checks(self, evidence: Evidence) -> list[Check]:
         return []
 
     def check(self, evidence: Evidence) -> Verdict:
-        operations, findings = self.operations, Findings(self.name)
-        doubt = account.doubt_of_queue(operations.comparison, evidence.faults, operations.record.origin_ns)
-        if doubt and not operations.survival(evidence).obstacle():
-            findings.undecided.append(doubt)
-        _, recalled = account.totals(operations.comparison)
+        operations, comparison, findings = self.operations, self.operations.comparison, Findings(self.name)
+        has_faults = any(event.type == "inject" for event in evidence.faults)
+        is_unchecked = account.has_ended_before_check(comparison, evidence.faults, operations.record.origin_ns)
+        needs_survival = has_faults and not (is_unchecked or operations.survival(evidence).obstacle())
+        findings.undecided += account.doubts_of_single_run(comparison, needs_survival=needs_survival)
+        _, recalled = account.totals(comparison)
         return replace(findings.verdict({"recalled": recalled}), examined=recalled)
 
 

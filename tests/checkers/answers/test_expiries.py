@@ -7,6 +7,7 @@ from seatrial.checkers.answers.log import (
     UNUSED_KEY,
     Declaration,
     Failure,
+    Question,
     Reply,
     Sent,
     Twinned,
@@ -253,9 +254,7 @@ def test_what_has_expired_in_one_fault_does_not_hide_a_loss_in_the_next():
     log = suspected(rows(1, 2), rows(2))
     log.fault()
     log.check({"n2": rows()})
-    assert len(log.comparison.expiries.mismatches()) == 2
     log.check({"n2": rows()})
-    assert len(log.comparison.expiries.mismatches()) == 2
     assert decided(log, {0: rows(1, 2), 7.1: rows(2)}) == FOUND
 
 
@@ -342,14 +341,28 @@ def test_a_twin_is_not_read_while_its_lost_original_was_not(after, age_s, rests)
 @pytest.mark.parametrize(("twin_error", "is_excused"), [("no", True), ("other", False)])
 def test_only_the_same_error_of_a_twin_excuses_errors_before_an_expiry(twin_error, is_excused):
     log = suspected(rows(1), REFUSED)
-    (mismatch,) = log.comparison.expiries.mismatches()
+    (suspicion,) = log.comparison.expiries._suspicions[Question("get", "n2")]
+    mismatch = suspicion.findings[0].mismatch
     add_twin(log)
     age(log, {0: rows(1), 3: Reply((1,), failure=REFUSED, error=twin_error)})
     assert log.comparison.expiries.excuses_errors(mismatch) == is_excused
 
 
-def test_twins_also_decide_an_object_that_has_appeared():
-    assert suspected(None, rows(1)).comparison.expiries.keys
+@pytest.mark.parametrize(
+    ("twin", "expected"),
+    [
+        ({0: rows(1), 1: None, 7.1: None}, FOUND),
+        ({0: rows(1), 7.1: rows(1)}, FOUND),
+        ({0: rows(1)}, UNDECIDED),
+        ({0: None, 4: rows(1)}, EXCUSED),
+    ],
+)
+def test_an_object_that_was_gone_may_return_only_if_its_twin_appears_by_itself(twin, expected):
+    assert decided(suspected(None, rows(1)), twin) == expected
+
+
+def test_an_object_that_was_gone_may_return_if_that_is_declared():
+    assert not suspected(None, rows(1), Declaration(name="lease", expires=True, deferred=True)).comparison.expiries.keys
 
 
 @pytest.mark.parametrize(("volatile", "was_read"), [(("*",), True), ((), False)])

@@ -44,16 +44,18 @@ def respond(log, key, operation, outcome=ACCEPTED, value=None, timing=Timing.BEF
     log.add(Responded(key, Step(operation, None, timing=timing), log.now_ns, outcome, value, error))
 
 
-def live(log, key, life, between=lambda: None, kind=SurveyKind.UNFAULTED, **fields):
+def live(log, key, life, between=lambda: None, kind=SurveyKind.UNFAULTED, settling_s=0, **fields):
     respond(log, key, "create", value=life.created, **fields)
     for change in life.before:
         respond(log, key, *change)
+    log.wait(settling_s)
     log.read({key: life.first}, kind)
     between()
     for change in life.after:
         respond(log, key, *change)
     if life.outcome:
         respond(log, key, "add", life.outcome, life.response, life.timing)
+    log.wait(settling_s)
     log.read({key: life.last}, kind)
 
 
@@ -292,7 +294,7 @@ def test_an_object_with_a_queued_change_gets_a_twin_only_if_no_fault_has_met_tha
     is_queued, settles_within, timing, gets_twin
 ):
     log = Log(Declaration(name="get", reads=True, settles_within=settles_within))
-    live(log, "n200", Life(timing=timing), log.fault, SurveyKind.BASELINE, is_queued=is_queued)
+    live(log, "n200", Life(timing=timing), log.fault, SurveyKind.BASELINE, settles_within, is_queued=is_queued)
     assert bool(log.comparison.twins.as_original("n200")) == gets_twin
 
 

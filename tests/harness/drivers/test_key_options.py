@@ -50,6 +50,7 @@ def test_a_value_is_written_as_in_a_file_or_without_punctuation(key, given, valu
         ("witnesses", "[3", "must be a list of node numbers"),
         ("witnesses", "0", "must be a list of node numbers"),
         ("failover_time", "soon", "failover_time=soon"),
+        ("failover_time", "99999h", "must be at most 24h"),
         ("majority-serve", "false", "did you mean 'majority_serves'"),
         ("operations.none.ignore", "a", "there is no operation 'none'"),
         ("operations.none.ignor", "a", "did you mean 'ignore'"),

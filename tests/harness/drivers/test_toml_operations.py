@@ -128,24 +128,6 @@ def test_an_id_that_the_server_chose_takes_the_place_of_the_key(tmp_path):
     assert [(one.has_key, one.ids) for one in declared] == [(True, ("http_status",)), (True, ()), (False, ())]
 
 
-def test_only_a_request_to_delete_a_whole_object_deletes_its_reads(tmp_path):
-    text = """[operations]
-    drop = { method = "delete", path = "/t/{key}" }
-    clear = { method = "DELETE", path = "/t/{key}/rows/" }
-    uncache = { method = "DELETE", path = "/t/{key}/cache" }
-    trim = { method = "DELETE", path = "/t/{key}?older=1" }
-    pop = { method = "DELETE", path = "/t/{key}", json = { rows = 1 } }
-    purge = { method = "DELETE", path = "/t" }
-    compact = { method = "POST", path = "/t/{key}" }
-    describe = { path = "/t/{key}?verbose" }
-    rows = { path = "/t/{key}/rows" }
-    log = { path = "/t/{key}-log" }
-    """
-    operations = operations_of(TomlDriver(file_with(text, tmp_path)).clients["operations"])
-    deletes = {one.name: one.declaration.deletes for one in operations if one.deletes}
-    assert deletes == {"drop": ("describe", "rows"), "clear": ("rows",)}
-
-
 def test_the_id_of_a_row_does_not_name_its_object(tmp_path):
     text = """[operations]
     create = { method = "POST", path = "/t" }

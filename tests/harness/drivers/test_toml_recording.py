@@ -56,6 +56,11 @@ def test_a_recording_that_cannot_test_anything_is_rejected(tmp_path, more, reque
         workload(tmp_path, BASE + HTTP + more, *requests).load_source()
 
 
+def test_a_recording_declares_the_time_of_its_queue_in_the_line_that_a_run_names(tmp_path):
+    text = f"{BASE}{HTTP}[operations.object]\nsettles_within = 3"
+    assert workload(tmp_path, text).log.settings.declared["object"].settles_within == 3
+
+
 def test_a_script_needs_no_recording_and_gets_the_settings_of_the_file(tmp_path):
     settings = (
         '[client]\ntimeout = 7\n[operations]\nobject = { ignore = ["*.age"] }\n"PUT /{key}" = { deferred = true }'

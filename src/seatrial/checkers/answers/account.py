@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import filterfalse
 from typing import Final
 
 from seatrial.checkers.answers.anomalies import describe_habits, summary_of
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.proposals import for_mismatch
+from seatrial.checkers.answers.proposals import Line, describe_queued, for_mismatch, reads_lacking_time
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, Mismatch
+from seatrial.checkers.answers.tally import speakers
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission, OmissionKind, Signature
 from seatrial.fault_traits import Trait
@@ -17,9 +19,6 @@ from seatrial.history import FaultEvent
 from seatrial.text.wording import plural
 
 _AS_OPTION: Final = "for a system without a file, use --option 'operations.NAME.KEY=VALUE'"
-_BECAUSE_OF_QUEUE: Final = (
-    "because a change that was answered with 202 may still have been pending; declare settles_within in the reads"
-)
 
 
 def totals(comparison: Comparison) -> tuple[int, int]:
@@ -58,8 +57,7 @@ def seen_mismatches(comparison: Comparison) -> list[Mismatch]:
 def lasting_reads(comparison: Comparison) -> list[str]:
     """Return the reads whose answers must survive a fault in this run."""
     settings = comparison.settings
-    reads = (one for one in settings.declared.values() if one.reads and "*" not in one.volatile)
-    return [one.name for one in reads if one.has_key or settings.is_alone]
+    return [one.name for one in settings.durable_reads if one.has_key or settings.is_alone]
 
 
 def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[str]) -> Iterator[str]:
@@ -69,6 +67,13 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
     at a read until the object expired.
     """
     harmless = {*allowed, *mild}
+    if reads := reads_lacking_time(comparison):
+        lines = " and ".join(str(Line(read, "settles_within", "N", [])) for read in reads)
+        yield (
+            f"{describe_queued(comparison.objects.queued_operations)}, but the time that such a change takes is not "
+            f"declared: add {lines}, where N is that time in seconds, which `seatrial doctor` measures"
+        )
+    yield from _of_failing_nodes(comparison, filter(comparison.tally.is_answered, comparison.habits))
     if habits := list(describe_habits(comparison)):
         yield f"some answers differ without a fault, so they were not compared: {'; '.join(habits)} ({_AS_OPTION})"
     if comparison.settings.may_lack_evidence:
@@ -86,17 +91,31 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
         if signature.anomaly not in exempt and not is_decided:
             yield _ended_by_expiry(mismatch)
     if ANSWER_CHANGED not in allowed:
-        yield from map(
-            _not_decided_by_queue_twin, sorted({one.read for one in comparison.pairs.late_effects.undecided})
-        )
-        yield from map(_not_decided_by_twins, comparison.twins.possibly_purged[:1])
-        if comparison.twins.were_prevented_by_purge:
-            yield (
-                "not decided: whether objects keep the changes that follow a fault, because a change without a key "
-                "that was answered with 202 took effect late, and no object could then be compared with a twin; "
-                "declare settles_within in the reads"
-            )
         yield from (one.text for one in _undecided_expiries(comparison))
+
+
+def _of_failing_nodes(comparison: Comparison, reads: Iterable[str]) -> Iterator[str]:
+    """Yield a sentence for each of these reads at which some node has failed from the start."""
+    for read in reads:
+        errors = comparison.tally.always_failing(read)
+        if errors and not comparison.habits[read].excuses_refusal({}):
+            yield (
+                f"{speakers(list(errors))} failed at every request of {read} ({next(iter(errors.values()))}); "
+                "correct the read, or list a node that stores no data under witnesses"
+            )
+
+
+def doubts_of_single_run(comparison: Comparison, *, needs_survival: bool) -> Iterator[str]:
+    """Yield the reads that have never worked, and whether the faults have left no object to compare."""
+    if comparison.decisions.found or reads_lacking_time(comparison):
+        return
+    yield from _of_failing_nodes(comparison, filterfalse(comparison.tally.is_answered, comparison.habits))
+    has_lasting_objects = any(read.has_key for read in comparison.settings.durable_reads)
+    if needs_survival and has_lasting_objects and comparison.objects.keys and not comparison.has_spanned_fault:
+        yield (
+            "no object was compared across a fault, because none was read before and after one without a change in "
+            "between, such as one that names no object; use `seatrial search`, or a plan with episodes"
+        )
 
 
 def _for_lack_of_evidence(comparison: Comparison, allowed: Collection[str]) -> Iterator[str]:
@@ -118,20 +137,6 @@ def _not_decided(mismatch: Mismatch) -> str:
             "leader; if it has one, set leader under [status]"
         )
     return f"not decided: {summary_of(mismatch)}, but the run could not confirm or refute that"
-
-
-def _not_decided_by_queue_twin(read: str) -> str:
-    return (
-        f"not decided: whether a change that was answered with 202 explains how {read} changed in a fault, because a "
-        "new object with the same changes lacked that data, or lost it differently; declare settles_within in the reads"
-    )
-
-
-def _not_decided_by_twins(key: str) -> str:
-    return (
-        f"not decided: whether {key} differs from new objects with the same changes because of a fault, or because "
-        "an earlier change that was answered with 202 took effect late; declare settles_within in the reads"
-    )
 
 
 def _ended_by_expiry(mismatch: Mismatch) -> str:
@@ -197,24 +202,6 @@ def across_faults(comparison: Comparison, faults: Sequence[FaultEvent], origin_n
         yield from _objects_across(comparison, by_kind)
     injected_ns = sorted(event.time_ns - origin_ns for event in injections)
     yield from _reads_across(comparison, injected_ns)
-    failed = {finding.mismatch.question.key for finding in comparison.decisions.findings()}
-    if count := len(comparison.pairs.queued.uncompared - failed):
-        text = f"not compared: all or part of {plural(count, 'object')} across a fault, {_BECAUSE_OF_QUEUE}"
-        yield Omission(text, OmissionKind.CHECK, "queued changes")
-
-
-def doubt_of_queue(comparison: Comparison, faults: Sequence[FaultEvent], origin_ns: int) -> str:
-    """Return why the run is not a pass if pending changes have left it without any object to compare, or else ""."""
-    injected_ns = sorted(event.time_ns - origin_ns for event in faults if event.type == "inject")
-    is_blind = comparison.pairs.queued.uncompared and not _changed_objects_across(comparison, injected_ns)
-    if is_blind and lasting_reads(comparison) and not comparison.decisions.found:
-        return f"no object was compared across a fault, {_BECAUSE_OF_QUEUE}"
-    return ""
-
-
-def _changed_objects_across(comparison: Comparison, moments_ns: Sequence[int]) -> int:
-    keys = comparison.tally.keys_across(moments_ns, comparison.pairs.may_expire)
-    return sum(bool(comparison.objects.changes(key)) for key in keys)
 
 
 def _objects_across(comparison: Comparison, moments_ns: dict[str, list[int]]) -> Iterator[Count]:

@@ -57,19 +57,18 @@ def anomalies_of(comparison: Comparison, origin_ns: int, script: str = "") -> It
             for finding in list(by_paths.values())[:LISTED_MAX]:
                 anomaly = _anomaly(finding, origin_ns)
                 mismatch = finding.mismatch
-                message = anomaly.message + _note_on_queue(mismatch) + _advice(mismatch, comparison)
+                message = anomaly.message + _note_on_queue(finding, comparison) + _advice(mismatch, comparison)
                 yield replace(anomaly, message=message, detail={**anomaly.detail, **shared})
 
 
-def _note_on_queue(mismatch: Mismatch) -> str:
-    """Return the clause that names the changes which were pending, or ""."""
-    names = sorted({change.operation for changes in mismatch.pending.values() for change in changes})
-    if not names:
+def _note_on_queue(finding: Finding, comparison: Comparison) -> str:
+    """Return the clause that names the queued changes which a changed answer assumes to be done, or ""."""
+    mismatch = finding.mismatch
+    changes = *finding.changes, *comparison.objects.keyless_changes(mismatch.question.key)
+    queued = [change.operation for change in changes if change.is_queued]
+    if not queued or mismatch.signature.anomaly != ANSWER_CHANGED:
         return ""
-    return (
-        f"; {' and '.join(names)} had been answered with 202, which does not explain this unless it can take over "
-        "a minute to show (then declare settles_within in the read, or resets = true in a change that removes data)"
-    )
+    return f"; {proposals.describe_queued(queued)}, so raise settles_within if that work can take longer"
 
 
 def _advice(mismatch: Mismatch, comparison: Comparison) -> str:
@@ -211,6 +210,8 @@ def _circumstances(finding: Finding) -> str:
     answered = f"{quiet}{speakers([expected.node])} answered {expected_text}"
     if actual is None and name == UNREPLICATED_CHANGE:
         return f"{answered}, so the other node may have become a standby"
+    if actual is None and any(expected is one for one in mismatch.replies.answers):
+        return answered
     if mismatch.is_beyond_expiry:
         later = f"it was {actual_text}" if actual else "the read failed"
         return f"the answer was {expected_text}, and later {later}, which a twin of the same age does not explain"

@@ -17,7 +17,6 @@ from collections.abc import Iterable
 
 from seatrial.checkers.answers import learning, log, rules
 from seatrial.checkers.answers.decisions import Decisions
-from seatrial.checkers.answers.effects import is_loss
 from seatrial.checkers.answers.excuses import Excuses
 from seatrial.checkers.answers.expiries import Expiries
 from seatrial.checkers.answers.habits import Habits
@@ -42,6 +41,7 @@ class Comparison:
         position: The number of those entries.
         vanished: The objects that disappeared while a change was in doubt, with the number of episodes by then.
         ended_by_expiry: A mismatch for each signature that an expiry may have ended before its time was over.
+        has_spanned_fault: Whether an object's answer after a fault had to equal one from before it.
     """
 
     def __init__(self, settings: RunSettings, entries: Iterable[log.Entry] = ()) -> None:
@@ -52,7 +52,7 @@ class Comparison:
         self._written = Written(declared.values())
         reads = (one for one in declared.values() if one.reads)
         self.habits = {one.name: Habits(one, self._written, is_excused) for one in reads}
-        self.objects = Objects()
+        self.objects = Objects(settings)
         self.pairs = Pairs(settings, self.habits, self.objects, is_excused)
         self.decisions = Decisions(settings, self.pairs)
         self.tally = Tally()
@@ -65,6 +65,7 @@ class Comparison:
         self.vanished: dict[Question, int] = {}
         self.ended_by_expiry: dict[Signature, Mismatch] = {}
         self._relapses: dict[Signature, Mismatch] = {}  # of the earlier surveys
+        self.has_spanned_fault = False
         self.position = 0
         self.last_check_ns = -1  # when the last finished check began
         for entry in entries:
@@ -79,17 +80,13 @@ class Comparison:
                 if not self.survey.has_met_change:  # If it was cut short, this change would hide what it saw.
                     self.decisions.unconfirmed |= self.survey.unfinished()
                     self.survey.has_met_change = True
-                if not declared[entry.operation].has_key:
-                    self._note_keyless_change()
                 self.objects.add_change(entry, declared[entry.operation], self.position)
                 self.twins.timeline(entry.key).effects += 1
                 self._written.add_change(entry)
-                self.pairs.queued.add_change(entry, self.position)
             case log.Sent():
                 self.objects.add_step(entry, declared[entry.step.operation], self.position)
             case log.Faulted():
                 self.objects.add_fault(entry, self.position)
-                self.pairs.queued.add_fault(self.position, entry.time_ns)
                 if self.settings.has_cohort:
                     self.decisions.decided.clear()
             case log.Peak():
@@ -97,19 +94,16 @@ class Comparison:
             case log.Survey():
                 self.decisions.unconfirmed |= self.survey.unfinished()
                 self._relapses = self.relapses()
+                if entry.purpose is SurveyKind.CHECK:
+                    self.objects.add_health(self.position - 1, entry.time_ns)
                 self.survey = OpenSurvey(entry, self.position, self.pairs, self.excuses.apply)
             case log.Reading():
                 self.survey.add(entry)
+                self.tally.add_reading(entry)
             case log.Surveyed():
                 self._end_survey()
             case _:
                 self._add_to_experiment(entry)
-
-    def _note_keyless_change(self) -> None:
-        if self.pairs.late_effects.has_open_experiment:
-            self.twins.note_keyless_experiment()
-        else:
-            self.twins.note_ordinary_keyless_change()
 
     def _add_to_experiment(self, entry: log.TwinEntry) -> None:
         match entry:
@@ -121,8 +115,6 @@ class Comparison:
                 self.expiries.add_twin(entry.key, entry.original)
             case log.Twinned(purpose=TwinPurpose.RECURRENCE):
                 self.recurrences.add_twin(entry.key, entry.original)
-            case log.Twinned(purpose=TwinPurpose.QUEUE):
-                self.pairs.late_effects.add_twin(entry)
             case log.Twinned():
                 self.twins.add_twin(entry)
             case log.TwinsRead():
@@ -136,9 +128,6 @@ class Comparison:
                 self.recurrences.conclude()
             case log.TwinsEnded(purpose=TwinPurpose.EXPIRY):
                 self._end_expiry_experiment()
-            case log.TwinsEnded(purpose=TwinPurpose.QUEUE):
-                mismatches = *self.decisions.suspects(), *self.expiries.mismatches(), *self.twins.pending_mismatches()
-                self.pairs.late_effects.conclude(mismatches)
             case log.TwinsEnded():
                 self.decisions.end_experiment(entry.keys, set(entry.postponed))
                 for mismatch in self.twins.conclude():
@@ -193,9 +182,9 @@ class Comparison:
         for replies in survey.latest.values():
             self.expiries.add_replies(replies, survey.latest)
             self.recurrences.add_replies(replies)
-            self.pairs.late_effects.add_replies(replies)
             conclude(replies, self.habits[replies.question.read])
-            self.twins.timeline(replies.question.key).add_replies(replies, self.objects.episodes)
+            if not self.pairs.may_precede_queue(replies):
+                self.twins.timeline(replies.question.key).add_replies(replies, self.objects.episodes)
         survey.latest = {}
 
     def _paths_in_dispute(self, habits: Habits) -> set[str]:
@@ -262,45 +251,27 @@ class Comparison:
         if self.settings.has_cohort and not may_expire and self._has_vanished_in_doubt(replies, habits):
             self.vanished[question] = self.objects.episodes
         pairs.note_excuses(replies, earlier)
-        self._note_what_fault_may_hide(replies, habits)
+        self.has_spanned_fault |= self._spans_fault(replies)
         self.tally.add(replies, habits, self._compared_with(replies, earlier), floors)
         if earlier and not habits.declared.has_key:
             is_open |= pairs.listings.note_moved(replies, earlier, survey.latest)
         if earlier is None or not is_open:
             pairs.keep(replies)
 
-    def _note_what_fault_may_hide(self, replies: Replies, habits: Habits) -> None:
-        """Count an object that a pending change may have altered in a fault."""
-        question, pairs = replies.question, self.pairs
-        last = pairs.since_last_change(question)
-        if not (last and habits.declared.has_key and self.objects.has_fault_followed(last.position)):
-            return
-        may_be_queued = pairs.had_pending(last) and not habits.exists(last.answers[0])
-        if self.objects.changes(question.key) and (may_be_queued or self._changed_while_pending(replies, last)):
-            pairs.queued.uncompared.add(question.key)
+    def _spans_fault(self, replies: Replies) -> bool:
+        """Return whether these replies concern a changed object, and are bound by replies from before a fault."""
+        objects, key, before = self.objects, replies.question.key, self.pairs.before(replies.question)
+        if before is None or not objects.has_fault_followed(before.position):
+            return False
+        return bool(objects.changes(key)) and (objects.is_settled(key) or objects.is_expiring(key))
 
     def _compared_with(self, replies: Replies, earlier: Replies | None) -> Replies | None:
         """Look at a read without a key, or at an object that may expire. Return the replies that count as compared."""
         question, survey, listings = replies.question, self.survey.latest, self.pairs.listings
         if earlier and not self.habits[question.read].declared.has_key:
             listings.note_check(earlier)
-            unlisted = (key for one in listings.mismatches(replies, earlier, survey) for key in one.pending)
-            self.pairs.queued.uncompared.update(unlisted)
             return earlier if listings.has_compared(earlier, survey) else None
-        if self.objects.is_expiring(question.key):
-            return self.expiries.check(replies)
-        changed = self._changed_while_pending(replies, earlier) if earlier else []
-        return None if any(is_loss(one, self.habits[question.read]) for one in changed) else earlier
-
-    def _changed_while_pending(self, replies: Replies, earlier: Replies) -> list[Mismatch]:
-        """Return an object's differences from earlier replies, if a change of it was pending at those."""
-        if not self.pairs.queued.has_any:
-            return []
-        found = self.pairs.over_time(replies, earlier, self.survey.latest)
-        found += self.pairs.with_pending(
-            rules.failed_reads(replies, earlier, self.habits[replies.question.read]), earlier
-        )
-        return [mismatch for mismatch in found if mismatch.pending]
+        return self.expiries.check(replies) if self.objects.is_expiring(question.key) else earlier
 
     def _has_vanished_in_doubt(self, replies: Replies, habits: Habits) -> bool:
         """Return whether an object is gone after a change that was in doubt or deferred, but could not delete it."""

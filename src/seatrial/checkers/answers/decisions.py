@@ -98,9 +98,7 @@ class Decisions:
     def add_check(self, survey: OpenSurvey, replies: Replies, candidates: Iterable[Finding]) -> bool:
         """Give each mismatch in a check's last replies to one question its state. Return whether any stays open."""
         question = replies.question
-        explain = self._pairs.late_effects.explain  # What it has explained must not take the place of a later loss.
         known = self._suspects.get(question, {})
-        known = {signature: one for signature, one in known.items() if not explain(one.finding.mismatch)}
         open_before = [*self.unconfirmed.pop(question, ()), *(one.finding.mismatch for one in known.values())]
         unconfirmed = {one.signature: one for one in open_before if not self._can_refute(replies, one)}
         # A suspect that has been seen twice needs only its experiment, even if the object has been changed since.

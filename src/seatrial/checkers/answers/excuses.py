@@ -102,14 +102,15 @@ def _has_appeared_late(change: ChangedAnswer) -> bool:
 
 
 def _has_expired(aged: ObjectAtSameAge) -> bool:
-    """Excuse any difference if a twin has ended by the same age. If the original has appeared, a twin must exist."""
+    """Excuse any difference if a twin has ended by the same age. An object that was gone needs a twin that appears."""
+    if not aged.habits.exists(aged.mismatch.expected) and aged.mismatch.actual is not None:
+        return any(twin.has_appeared(aged.habits) for twin in aged.twins)
     have_ended_sooner = not aged.twins
     if have_ended_sooner or not all(twin.is_readable for twin in aged.twins):
         return True
     if aged.mismatch.signature.anomaly == UNREADABLE:
         return general_errors([aged.mismatch]) <= general_errors(one for twin in aged.twins for one in twin.replies)
-    existed = aged.habits.exists(aged.mismatch.expected)
-    return any(aged.habits.exists(twin.last.answers[0]) != existed for twin in aged.twins)
+    return not all(aged.habits.exists(twin.last.answers[0]) for twin in aged.twins)
 
 
 def _varies_between_objects(field: FieldOfTwin) -> bool:

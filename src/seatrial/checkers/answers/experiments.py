@@ -54,7 +54,6 @@ from seatrial.checkers.answers.log import (
 )
 from seatrial.checkers.answers.originals import Original
 from seatrial.checkers.answers.planner import WIDESPREAD_SHARE, Planner
-from seatrial.checkers.answers.queue_twins import QueueTwins
 from seatrial.checkers.answers.rules import Finding, Mismatch
 from seatrial.checkers.answers.sequences import Step, Timing
 from seatrial.checkers.answers.surveys import ATTEMPTS
@@ -68,16 +67,14 @@ AGEINGS_MAX: Final = 3
 RETRIES: Final = 4
 SUSPECTS_PER_SIGNATURE: Final = 4
 SUSPECTS_IN_COHORT: Final = 2
-QUEUED_SUSPECTS_MAX: Final = 24  # They share one wait for the queue.
 PHASES: Final = 2  # A frequent periodic task may reach one batch of twins before it is first read.
 MANY_OBJECTS: Final = 5
 TWINNINGS_MAX: Final = 3  # A twin is useless if one of its changes has an unknown outcome.
 # The times for which twins are watched.
 WATCH_S_MIN: Final = 2.0  # A clock that counts whole seconds must move.
-WATCH_S_MAX: Final = 4.0  # `doctor` looks for slower habits.
+WATCH_S_MAX: Final = 4.0  # for a periodic task. `doctor` looks for slower ones.
 LATE_DATA_S: Final = 8.0  # With the time for sending and reading, this stays below SETTLING_S_MAX.
 SWEEP_S: Final = 65.0  # Many periodic tasks run once a minute.
-SLOW_CHANGE_VIRTUAL_S: Final = 605.0  # Only virtual time affords a wait for a queued change that takes ten minutes.
 Plan: TypeAlias = Iterator[Action]
 PlanOfTwins: TypeAlias = Generator[Action, None, list[str]]  # It returns their keys.
 
@@ -92,7 +89,7 @@ class FaultRepetition(NamedTuple):
 class Experiments:
     """The plans of one run. An object may refuse requests for `timeout` seconds while it recovers."""
 
-    def __init__(self, planner: Planner, rng: Rng, timeout: float, *, has_script: bool, has_virtual_time: bool) -> None:
+    def __init__(self, planner: Planner, rng: Rng, timeout: float, *, has_script: bool) -> None:
         self._planner = planner
         self._requests = planner.requests
         self._comparison = comparison = planner.comparison
@@ -103,7 +100,6 @@ class Experiments:
         self._rng = rng
         self._timeout = timeout
         self._has_script = has_script
-        self._slow_change_s = SLOW_CHANGE_VIRTUAL_S if has_virtual_time else SWEEP_S
         self._ageing: list[str] = []  # the originals of the experiment on expiry
         self._recurring: list[str] = []  # the twins that meet a repeated fault
 
@@ -135,7 +131,6 @@ class Experiments:
             if is_first:
                 yield from self._await_objects(len(keys), deadline_s)
                 is_first = False
-            yield from self._explain_by_queue(suspects)
             yield from self._watch_keyless_changes(suspects)
             # The present twins are too young for a difference that has appeared meanwhile, so the next round decides
             # it. A later round does not read the originals while it watches twins, so the loop ends.
@@ -149,7 +144,10 @@ class Experiments:
         return Read(SurveyKind.CHECK, [*self._planner.undecided_keys(), *keys], self._timeout)
 
     def _simplest_changed(self) -> list[str]:
-        """Return a few keys for each signature. What is learned from few operations applies to the most objects."""
+        """Return a few keys for each signature.
+
+        What is learned from few operations applies to the most objects, and the youngest object needs the least wait.
+        """
         by_signature: defaultdict[Signature, list[str]] = defaultdict(list)
         for suspect in self._decisions.suspects():
             by_signature[suspect.signature].append(suspect.question.key)
@@ -157,6 +155,7 @@ class Experiments:
         for keys in by_signature.values():
             keys.sort(key=lambda key: len(self._objects.operations(key)))
             simplest += keys[: SUSPECTS_IN_COHORT if self._settings.has_cohort else SUSPECTS_PER_SIGNATURE]
+            simplest.append(max(keys, key=self._objects.created_ns))
         return list(dict.fromkeys(simplest))
 
     def _new_suspects(self) -> list[Mismatch]:
@@ -174,11 +173,24 @@ class Experiments:
         for originals in batches:
             yield Experiment(batch := [self._twin_of(key) for key in originals])
             twins += [twin.key for twin in batch]
+        created_s = self._now_s()
         for step in keyless:
             yield Send([[PlannedChange(self._requests.new_key(), step, self._requests.nodes)]])
             yield Read(SurveyKind.UNFAULTED, twins, AGREEMENT_S)
         yield Watch(twins, min(watch_s, WATCH_S_MIN))
         yield Watch(twins, watch_s - WATCH_S_MIN, is_wanted=lambda: bool(self._decisions.suspects()))
+        # A change may have set a deadline without declaring that, so a twin must get as old as its original was.
+        while not keyless and (remaining_s := created_s + self._age_to_reach_s(keys) - self._now_s()) > 0:
+            yield Watch(twins, min(max(remaining_s, POLL_S_MIN), WATCH_S_MAX))
+
+    def _age_to_reach_s(self, keys: Collection[str]) -> float:
+        """Return the least age by which one of these objects had shown each new signature."""
+        ages_ns: defaultdict[Signature, list[int]] = defaultdict(list)
+        for suspect in self._new_suspects():
+            key = suspect.question.key
+            if key in keys and self._objects.changes(key):
+                ages_ns[suspect.signature].append(suspect.replies.ended_ns - self._objects.created_ns(key))
+        return max(map(min, ages_ns.values()), default=0) / 1e9
 
     def _batches_and_watch(self, keys: Sequence[str], now_s: float) -> tuple[list[list[str]], float]:
         """Return the originals of each batch of twins, and the time for which to watch them all."""
@@ -193,15 +205,6 @@ class Experiments:
             return [originals], 0
         phases = 1 if self._has_script else PHASES
         return [originals] * phases, self._watch_s(age_s)
-
-    def _explain_by_queue(self, keys: Collection[str]) -> Plan:
-        """Give twins to these suspects, and to some others, if they had pending changes."""
-        lacking = filter(self._comparison.pairs.late_effects.lacks_twin, self._new_suspects())
-        by_priority = sorted(lacking, key=lambda one: one.question.key not in keys)
-        needed = sum(one.question.key in keys for one in by_priority)
-        if needed and not self._requests.skips_waits:
-            chosen = by_priority[: max(needed, QUEUED_SUSPECTS_MAX)]
-            yield from QueueTwins(self._planner, chosen, self._slow_change_s).plan()
 
     def _watch_keyless_changes(self, keys: Sequence[str]) -> Plan:
         """Repeat the experiment with the changes without a key that the suspects have met, which may act late."""
@@ -299,9 +302,7 @@ class Experiments:
 
     def begin_ageing(self) -> Plan:
         """Make twins of the objects that may have expired, and let them age. No fault may follow until `end_ageing`."""
-        expiries, late_effects = self._comparison.expiries, self._comparison.pairs.late_effects
-        if queued := list(filter(late_effects.lacks_twin, expiries.mismatches())):
-            yield from QueueTwins(self._planner, queued, self._slow_change_s).plan()
+        expiries = self._comparison.expiries
         self._ageing = sorted(expiries.keys, key=lambda key: len(self._objects.changes(key)))
         for _ in range(TWINNINGS_MAX):
             if originals := expiries.lacking_twins():
@@ -369,9 +370,6 @@ class Experiments:
         yield self._partial_twins()  # A field that has since turned out to vary may have hidden another difference.
         if any(map(self._twins.lacks_retry, self._differing())):
             yield from self._await_recovery()
-        if (queued := self._twins.pending_mismatches()) and not self._requests.skips_waits:
-            patience_s = min(max(map(_time_for_effect_s, queued)), self._slow_change_s)
-            yield from QueueTwins(self._planner, queued, patience_s).plan()
 
     def _imitating(self, originals: Sequence[Original], watch_s: float = 0) -> Experiment:
         return Experiment([self._imitation_of(one) for one in originals], watch_s, SENDING_S_MAX)
@@ -440,9 +438,3 @@ class Experiments:
         nodes = sorted(self._requests.nodes, key=lambda node: node != response.node)
         is_plain_rejection = response.outcome is ChangeOutcome.REJECTED and response.step.timing is Timing.BEFORE
         return nodes[:1] if is_plain_rejection else nodes
-
-
-def _time_for_effect_s(mismatch: Mismatch) -> float:
-    """Return the longest time that a pending change can have taken, if it has caused this difference from twins."""
-    sent_ns = min(one.time_ns for changes in mismatch.pending.values() for one in changes)
-    return (mismatch.replies.time_ns - sent_ns) / 1e9

@@ -28,13 +28,13 @@ from seatrial.checkers.answers.fields import (
     is_of_whole_list,
 )
 from seatrial.checkers.answers.habits import EXISTENCE, Habits
-from seatrial.checkers.answers.late_effects import LATENESS_NS
 from seatrial.checkers.answers.log import UNUSED_KEY, Failure, Question
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import Finding, Mismatch, Replies
 from seatrial.checkers.answers.timelines import general_error, general_errors
 from seatrial.checkers.answers.twin_rules import FieldOfTwin, size_at
 
+LATENESS_NS: Final = 2_000_000_000  # A running system may remove what has expired this much later than a restart does.
 ROUNDING_NS: Final = 1_000_000_000  # A system may round a deadline to whole seconds.
 OUTAGES_MAX: Final = 3  # surveys in a row, after which a twin is given up
 
@@ -82,6 +82,11 @@ class AgedTwin:
 
     def while_existing(self, habits: Habits) -> AgedTwin:
         return AgedTwin(list(takewhile(lambda one: any(map(habits.exists, one.answers[:1])), self.replies)))
+
+    def has_appeared(self, habits: Habits) -> bool:
+        """Return whether it has been shown as missing, and later as existing."""
+        existence = [habits.exists(one.answers[0]) for one in self.replies if one.answers]
+        return (False, True) in pairwise(existence)
 
     def most(self, path: str) -> int:
         """Return the largest number of values that it has had at a path."""
@@ -196,11 +201,6 @@ class Expiries:
         """The objects that await a twin. They must get no further change."""
         return list(dict.fromkeys(question.key for question in self._suspicions))
 
-    def mismatches(self) -> list[Mismatch]:
-        """Return the differences that await a twin."""
-        suspicions = chain.from_iterable(self._suspicions.values())
-        return [finding.mismatch for suspicion in suspicions for finding in suspicion.findings]
-
     # -- suspicions
 
     def check(self, replies: Replies) -> Replies | None:
@@ -216,18 +216,15 @@ class Expiries:
         if not (habits.exists(before.answers[0]) or self._exists(replies)):
             return None
         mismatches = self._mismatches(replies, before)
-        self._suspect(before, self._unexplained(mismatches))
+        self._suspect(before, mismatches)
         return None if mismatches else before
-
-    def _unexplained(self, mismatches: list[Mismatch]) -> list[Mismatch]:
-        return [one for one in mismatches if not self._pairs.late_effects.explain(one)]
 
     def _check_missing(self, replies: Replies, habits: Habits) -> None:
         """Note a missing object that was changed after its last answer."""
         question, last = replies.question, self._pairs.replies.get(replies.question)
         if last and not habits.exists(last.answers[0]):  # A list may go on naming an object that has expired.
             return
-        if last and not self._pairs.queued.is_done(question.key, last):
+        if self._objects.has_queued_change(question.key):  # The fault may have discarded a part of the queue.
             return
         if was_listed := question.key in self._pairs.listings.moved:  # So it did still exist after that change.
             self.undecided.add(question)
@@ -247,10 +244,8 @@ class Expiries:
         question = replies.question
         habits = self._habits[question.read]
         if replies.answers:
-            found = rules.over_time(replies, before, habits, self._objects.volatile(question.key))
-        else:
-            found = rules.failed_reads(replies, before, habits)
-        return self._pairs.with_pending(found, before)
+            return list(rules.over_time(replies, before, habits, self._objects.volatile(question.key)))
+        return list(rules.failed_reads(replies, before, habits))
 
     def _baseline(self, before: Replies) -> Replies:
         """Return the replies from before the first difference, if the object has got no change since then."""
@@ -339,7 +334,7 @@ class Expiries:
             has_returned = not self._exists(suspicion.after)
             suspicion.findings = [one for one in suspicion.findings if one.mismatch.signature in lasting]
             if has_returned:  # What it lacks now may have expired, so the twins must reach its present age.
-                self._suspect(suspicion.before, self._unexplained(mismatches))
+                self._suspect(suspicion.before, mismatches)
 
     def _exists(self, replies: Replies) -> bool:
         return any(map(self._habits[replies.question.read].exists, replies.answers))
@@ -450,8 +445,6 @@ class Expiries:
         """Return the part of a mismatch for which the twins give no excuse, if there is any."""
         read, key = mismatch.question
         habits, paths = self._habits[read], dict(mismatch.differences)
-        if self._pairs.late_effects.explain(mismatch):
-            return None
         if self._is_altered(mismatch):
             twins = list(self._alive_at(age_ns, twins, habits))
         if self._is_excused(ObjectAtSameAge(read, mismatch.observed, mismatch, habits, twins)):

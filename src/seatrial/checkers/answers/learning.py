@@ -215,9 +215,12 @@ class Learner:
         self.watched[key] = True
         habits.learn_expiry(self._objects.operations(key), evidence)
 
-    def looks_like_arrival(self, ageing: Ageing, habits: Habits) -> bool:
-        """Return whether an answer has changed as it would when a change takes effect."""
-        return EXISTENCE in ageing.differences or bool(self._arrivals(ageing, habits))
+    def from_queue(self, ageing: Ageing, habits: Habits) -> None:
+        """Learn from an answer that a queued change may have altered. A very late disappearance is an expiry."""
+        if EXISTENCE not in ageing.differences:
+            self._learn_arrival(ageing, habits)
+        elif habits.exists(ageing.after) or ageing.age_s <= SETTLING_S_MAX:
+            habits.learn(Reason.SETTLES, {EXISTENCE: ageing.differences[EXISTENCE]}, ageing.circumstance, ageing.age_s)
 
     def _learn_arrival(self, ageing: Ageing, habits: Habits) -> bool:
         """Return whether the result of a change has shown late. That then explains the other differences too."""

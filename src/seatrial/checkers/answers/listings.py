@@ -2,8 +2,7 @@
 
 The whole answer is compared if every object is *steady*: it cannot have changed in between. Otherwise, only the names
 of the steady objects are, and if no change was sent, also their entries and their order. An object that may expire must
-keep its name and its place while it exists. One of which only some fields are volatile must at least still be named,
-and so must one with a pending change, unless that explains its absence.
+keep its name and its place while it exists. One of which only some fields are volatile must at least still be named.
 """
 
 from __future__ import annotations
@@ -12,7 +11,6 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Final
 
 from seatrial.checkers.answers import rules
 from seatrial.checkers.answers.entries import Entries
@@ -20,12 +18,9 @@ from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.habits import Habits
 from seatrial.checkers.answers.log import UNUSED_KEY, Question
 from seatrial.checkers.answers.objects import Objects
-from seatrial.checkers.answers.queued import QueuedChanges
 from seatrial.checkers.answers.rules import Mismatch, Names, Replies
 from seatrial.checkers.answers.server_ids import ServerIds
 from seatrial.history import Json
-
-PENDING_OBJECTS_MAX: Final = 24  # of one mismatch, because each needs a twin
 
 
 class Listings:
@@ -36,20 +31,16 @@ class Listings:
             reads can show whether it should name them.
     """
 
-    def __init__(self, habits: Mapping[str, Habits], objects: Objects, queued: QueuedChanges, ids: ServerIds) -> None:
+    def __init__(self, habits: Mapping[str, Habits], objects: Objects, ids: ServerIds) -> None:
         self._habits = habits
         self._objects = objects
-        self._queued = queued
         self.ids = ids
         self.moved: dict[str, None] = {}
         self._is_comparable: dict[str, bool] = {}  # for each read that was answered before and after a fault
 
     def _steady(self, earlier: Replies) -> dict[str, bool]:
         steady = self._objects.steady_since(earlier.position)
-        return {key: is_so and not self._may_change_by_itself(key, earlier) for key, is_so in steady.items()}
-
-    def _may_change_by_itself(self, key: str, earlier: Replies) -> bool:
-        return self._may_expire(key) or not self._queued.is_done(key, earlier)
+        return {key: is_so and not self._may_expire(key) for key, is_so in steady.items()}
 
     def _may_expire(self, key: str) -> bool:
         return any(one.may_expire(self._objects.operations(key)) for one in self._habits.values())
@@ -59,7 +50,7 @@ class Listings:
         objects = self._objects
         volatile = filter(objects.volatile, objects.keys)
         unchanged = (key for key in volatile if objects.is_kept_since(key, earlier.position))
-        return {key: objects.volatile(key) for key in unchanged if not self._may_change_by_itself(key, earlier)}
+        return {key: objects.volatile(key) for key in unchanged if not self._may_expire(key)}
 
     def is_whole(self, earlier: Replies) -> bool:
         """Return whether the whole answer must be as it was."""
@@ -81,26 +72,10 @@ class Listings:
         names_in = partial(self._names_in, habits=habits)
         found = list(rules.of_named_objects(replies, earlier, names_in, steady, volatile, self.ids.name_of))
         is_unchanged = self._objects.last_at < earlier.position
-        if replies.answers and not found:
-            if has_met_fault and (dropped := self._of_pending_objects(replies, earlier)):
-                return dropped
-            if is_unchanged:
-                return self._of_entries(replies, earlier, {key for key, is_so in steady.items() if is_so}, unexpired)
+        if replies.answers and is_unchanged and not found:
+            return self._of_entries(replies, earlier, {key for key, is_so in steady.items() if is_so}, unexpired)
         moved = self._named_by_one(replies, earlier) if found else ()
         return [replace(one, named=tuple(key for key in moved if key in unexpired)) for one in found]
-
-    def _of_pending_objects(self, replies: Replies, earlier: Replies) -> list[Mismatch]:
-        """Return the names that a list has lost, of the objects that only a pending change could have altered."""
-        objects = self._objects
-        gone = [key for key in self.no_longer_named(replies, earlier) if not self._queued.is_done(key, earlier)]
-        kept = [key for key in gone if objects.is_kept_since(key, earlier.position) and not self._may_expire(key)]
-        if not kept:
-            return []
-        names_in = partial(self._names_in, habits=self._habits[replies.question.read])
-        volatile = {key: objects.volatile(key) for key in kept}
-        pending = {key: self._queued.pending(key, earlier) for key in kept[:PENDING_OBJECTS_MAX]}
-        found = rules.of_named_objects(replies, earlier, names_in, {}, volatile, self.ids.name_of)
-        return [replace(one, pending=pending) for one in found]
 
     def _of_entries(self, replies: Replies, earlier: Replies, kept: set[str], expiring: set[str]) -> list[Mismatch]:
         """Compare the entries that both answers have for the `kept` objects. Of `expiring` ones, compare the order."""
@@ -145,7 +120,6 @@ class Listings:
     def _may_only_expire(self, key: str, earlier: Replies) -> bool:
         objects = self._objects
         is_kept = objects.is_unchanged_since(key, earlier.position) and not objects.volatile(key)
-        is_kept = is_kept and self._queued.is_done(key, earlier)
         return objects.is_expiring(key) and is_kept and not objects.may_be_undone_since(key, earlier.position)
 
     def no_longer_named(self, replies: Replies, earlier: Replies) -> list[str]:

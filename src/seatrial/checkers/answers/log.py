@@ -39,7 +39,6 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     adds_read: bool = False  # A recorded read is a step of a sequence, after which its object's read includes it.
     constants: tuple[tuple[str, str], ...] = ()  # The path and the JSON text of each value that its body always has.
     ids: tuple[str, ...] = ()  # The paths in its response of the ids by which the reads find the object.
-    deletes: tuple[str, ...] = ()  # The reads that get a resource for which it sends HTTP's DELETE.
 
     @property
     def f(self) -> str:
@@ -63,6 +62,11 @@ class RunSettings:
     has_cohort: bool = False
     is_alone: bool = False
     may_lack_evidence: bool = False
+
+    @property
+    def durable_reads(self) -> list[Declaration]:
+        """The reads whose answers must survive a fault."""
+        return [one for one in self.declared.values() if one.reads and "*" not in one.volatile]
 
 
 class Question(NamedTuple):
@@ -236,14 +240,13 @@ class TwinPurpose(Enum):
     COMPARISON = auto()  # Does the original differ from an object that met no fault?
     EXPIRY = auto()  # Has the original merely expired?
     RECURRENCE = auto()  # Does the difference return if the fault is repeated?
-    QUEUE = auto()  # Do the original's queued changes have the same effect without a fault?
 
 
 class Twinned(_Entry, frozen=True):
     """A new key that is about to get the changes of another, apart from those with the indexes in `omitted`.
 
-    If the original `is_reference`, the twin gets only the changes before that object was first read. One that
-    `is_mirror` gets them at their original intervals, to time a queued change without a key.
+    If the original `is_reference`, the twin gets only the changes before that object was first read. Only stored
+    logs have twins for which `is_for_queue` is set.
     """
 
     key: str
@@ -253,7 +256,6 @@ class Twinned(_Entry, frozen=True):
     is_for_expiry: bool = False
     is_for_recurrence: bool = False
     is_for_queue: bool = False
-    is_mirror: bool = False
 
     @classmethod
     def of(cls, key: str, original: str, purpose: TwinPurpose) -> Twinned:
@@ -298,18 +300,12 @@ class TwinsEnded(_Entry, frozen=True):
 
 
 def _flags_of(purpose: TwinPurpose) -> dict[str, Any]:
-    return {
-        "is_for_expiry": purpose is TwinPurpose.EXPIRY,
-        "is_for_recurrence": purpose is TwinPurpose.RECURRENCE,
-        "is_for_queue": purpose is TwinPurpose.QUEUE,
-    }
+    return {"is_for_expiry": purpose is TwinPurpose.EXPIRY, "is_for_recurrence": purpose is TwinPurpose.RECURRENCE}
 
 
 def _purpose_of(entry: Twinned | TwinsEnded) -> TwinPurpose:
     if entry.is_for_expiry:
         return TwinPurpose.EXPIRY
-    if entry.is_for_queue:
-        return TwinPurpose.QUEUE
     return TwinPurpose.RECURRENCE if entry.is_for_recurrence else TwinPurpose.COMPARISON
 
 

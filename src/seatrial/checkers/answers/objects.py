@@ -1,6 +1,9 @@
 """Follows the changes in the log, to say which objects must still give their earlier answers.
 
 A position is an index into the log. A change that names no key may concern every object that exists by then.
+
+A change that is answered with 202 is *queued*. It has taken effect once the read's `settles_within` has passed without
+a fault. If a read lacks that key, the change may take effect at any time.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Final
 
-from seatrial.checkers.answers.log import Change, Declaration, Faulted, Peak, Sent
+from seatrial.checkers.answers.log import Change, Declaration, Faulted, Peak, RunSettings, Sent
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity, Step
 
 NEVER: Final = -1
@@ -28,6 +31,7 @@ class _Changes:
     expiring_at: int = NEVER
     reset_at: int = NEVER
     deferred_at: int = NEVER
+    queued_ns: int | None = None  # the time from which its last queued change has waited
     times: list[tuple[int, int]] = field(default_factory=list)  # the position and the time of each change
     expiring_since_ns: int = 0
     operations: frozenset[str] = frozenset()
@@ -40,7 +44,12 @@ class _Changes:
 class Objects:
     """The changes and the counters of every object."""
 
-    def __init__(self) -> None:
+    def __init__(self, settings: RunSettings) -> None:
+        settling_s = [read.settles_within for read in settings.durable_reads]
+        self._is_settling_declared = all(settling_s)
+        self._settling_ns = round(1e9 * max(settling_s, default=0))
+        self._unhealthy_since_ns: int | None = None
+        self.queued_operations: set[str] = set()
         self._by_key: dict[str, _Changes] = {}
         self._keyless = _Changes()
         self._last_keyless: dict[str, tuple[int, Change]] = {}  # by operation, with its position
@@ -75,6 +84,9 @@ class Objects:
             changes.reset_at = position
         if declared.deferred:
             changes.deferred_at = position
+        if change.is_queued:
+            changes.queued_ns = change.time_ns
+            self.queued_operations.add(change.operation)
 
     def add_step(self, sent: Sent, declared: Declaration, position: int) -> None:
         changes = self._by_key.setdefault(sent.key, _Changes(position)) if declared.has_key else self._keyless
@@ -87,6 +99,29 @@ class Objects:
         self._have_clocks_moved |= fault.moves_clocks
         if not fault.is_graceful:
             self._crashed_at = position
+        if self._unhealthy_since_ns is None:
+            self._unhealthy_since_ns = fault.time_ns
+
+    def add_health(self, position: int, time_ns: int) -> None:
+        """Note that the cluster is healthy. The time of a queued change that has met a fault starts again."""
+        if self._unhealthy_since_ns is None:
+            return
+        for changes in (self._keyless, *self._by_key.values()):
+            if changes.queued_ns is not None and changes.queued_ns + self._settling_ns > self._unhealthy_since_ns:
+                changes.queued_ns = time_ns
+                changes.times.append((position, time_ns))
+                self._times.append((position, time_ns))
+        self._unhealthy_since_ns = None
+
+    def has_queued_change(self, key: str | None) -> bool:
+        """Return whether a queued change may concern an object, or any object for None."""
+        if key is None:
+            return bool(self.queued_operations)
+        return self._of(key).queued_ns is not None or self._keyless.queued_ns is not None
+
+    def may_wait_indefinitely(self, key: str | None) -> bool:
+        """Return whether such a change may take effect at any time, because a read lacks `settles_within`."""
+        return not self._is_settling_declared and self.has_queued_change(key)
 
     def sequence(self, key: str) -> ChangeSequence | None:
         """Return the changes of an object so far, with those without a key that it has met."""
@@ -147,11 +182,7 @@ class Objects:
 
     def keyless_changes(self, key: str) -> list[Change]:
         """Return the last request of each operation without a key that this object has met."""
-        return [change for position, change in self._last_keyless.values() if self.has_existed_at(key, position)]
-
-    def has_existed_at(self, key: str, position: int) -> bool:
-        """Return whether a change without a key at this position may concern an object."""
-        return position >= self._of(key).created_at
+        return [change for position, change in self._last_keyless.values() if position >= self._of(key).created_at]
 
     def operations(self, key: str) -> frozenset[str]:
         """Return the names of the operations that may have changed the object."""
@@ -169,19 +200,19 @@ class Objects:
         return self._is_certain(key) and self._of(key).expiring_at != NEVER and not self._have_clocks_moved
 
     def _is_certain(self, key: str) -> bool:
-        return self._of(key).unsettled_at == NEVER and not self.has_met_keyless_doubt(key)
+        has_doubt = self._of(key).unsettled_at != NEVER or self.has_met_keyless_doubt(key)
+        return not (has_doubt or self.may_wait_indefinitely(key))
 
     def has_met_keyless_doubt(self, key: str) -> bool:
         """Return whether a change without a key may still alter the object."""
         return self._keyless.unsettled_at >= self._of(key).created_at
 
+    def created_ns(self, key: str) -> int:
+        """Return the time of an object's first change, or 0 if it has none."""
+        return min((change.time_ns for change in self.changes(key)), default=0)
+
     def expiring_since_ns(self, key: str) -> int:
         return self._of(key).expiring_since_ns
-
-    def age_ns(self, key: str, time_ns: int) -> int:
-        """Return an object's age at some time, since its first change that may have set a deadline, or its first."""
-        first_ns = min((one.time_ns for one in self.changes(key)), default=time_ns)
-        return time_ns - (self.expiring_since_ns(key) or first_ns)
 
     def ages_ns(self, key: str) -> list[int]:
         """Return for each change of an object how long after the first that may have set a deadline it was sent."""

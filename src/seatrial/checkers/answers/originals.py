@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from itertools import combinations
 from typing import Final
 
-from seatrial.checkers.answers.log import Change, ChangeOutcome, Declaration, Responded
+from seatrial.checkers.answers.log import ChangeOutcome, Declaration, Responded
 from seatrial.checkers.answers.sequences import Timing
 from seatrial.checkers.answers.timelines import State, Timeline
 
@@ -27,7 +27,6 @@ class Original:
         is_atomic: Whether the twins can show every outcome of those.
         was_delayed: Whether its only change since the baseline merely met slow links, which excuse no other result.
         ignore: The fields that its changes do not determine, as they declare.
-        pending: For each read, the queued changes that were not done at the baseline. Its twins do not get those.
         twins: Those that got all of its changes.
         partial_twins: Those that lack some of the uncertain changes, or the cause of a rejection.
     """
@@ -39,7 +38,6 @@ class Original:
     is_atomic: bool = True
     was_delayed: bool = False
     ignore: frozenset[str] = frozenset()
-    pending: Mapping[str, Sequence[Change]] = field(default_factory=dict)
     twins: list[Timeline] = field(default_factory=list)
     partial_twins: list[Timeline] = field(default_factory=list)
 

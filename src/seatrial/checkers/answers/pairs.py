@@ -1,24 +1,21 @@
 """Pairs the replies to each question with the earlier ones that they must equal, and returns their mismatches.
 
 An earlier answer binds a later one only if nothing may have changed the object in between. So this asks `objects` for
-the changes that were sent, in doubt, deferred or marked as expiring. An answer binds across a fault even if a queued
-change was pending, but `late_effects` may then explain a difference.
+the changes that were sent, in doubt, queued, deferred or marked as expiring.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from seatrial.checkers.answers import rules
 from seatrial.checkers.answers.fields import IsExcused
 from seatrial.checkers.answers.habits import EXISTENCE, ChangedObject, Habits
-from seatrial.checkers.answers.late_effects import LateEffects
 from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import Peak, Question, RunSettings
 from seatrial.checkers.answers.objects import Objects
-from seatrial.checkers.answers.queued import QueuedChanges
 from seatrial.checkers.answers.rules import Mismatch, Replies
 from seatrial.checkers.answers.server_ids import ServerIds
 from seatrial.checkers.problems import Signature
@@ -52,9 +49,7 @@ class Pairs:
         self._is_excused = is_excused
         self.habits = habits
         self.objects = objects
-        self.queued = QueuedChanges(settings.declared, habits, objects)
-        self.listings = Listings(habits, objects, self.queued, ServerIds(habits, settings.declared))
-        self.late_effects = LateEffects(settings.declared, habits, objects, self.queued, self.listings)
+        self.listings = Listings(habits, objects, ServerIds(habits, settings.declared))
         self.replies: dict[Question, Replies] = {}
         self.working_keyless: dict[Question, Replies] = {}
 
@@ -67,11 +62,9 @@ class Pairs:
         question, habits = replies.question, self.habits[replies.question.read]
         found = list(rules.between_nodes(replies, habits))
         if is_check:
-            earlier, has_key = self.earlier(question), habits.declared.has_key
-            if earlier and has_key:
-                found += self.with_pending(rules.failed_reads(replies, earlier, habits), earlier)
-            else:
-                found += rules.failed_reads(replies, self.working_keyless.get(question), habits)
+            earlier = self.earlier(question)
+            answered = earlier if habits.declared.has_key else self.working_keyless.get(question)
+            found += rules.failed_reads(replies, answered, habits)
             found += rules.fallen_counters(replies, self.floors(question))
             if earlier and over_time:
                 found += self.over_time(replies, earlier, survey)
@@ -85,21 +78,11 @@ class Pairs:
         question, habits = replies.question, self.habits[replies.question.read]
         if not habits.declared.has_key:
             return self.listings.mismatches(replies, earlier, survey)
-        volatile = self.objects.volatile(question.key)
-        return self.with_pending(rules.over_time(replies, earlier, habits, volatile), earlier)
-
-    def with_pending(self, mismatches: Iterable[Mismatch], earlier: Replies) -> list[Mismatch]:
-        """Add the changes that were pending at an object's earlier replies to the mismatches that time may cause."""
-        key, found = earlier.question.key, list(mismatches)
-        if not (found and (changes := self.queued.pending(key, earlier))):
-            return found
-        return [replace(one, pending={key: changes}) if one.may_be_expiry else one for one in found]
+        return list(rules.over_time(replies, earlier, habits, self.objects.volatile(question.key)))
 
     def is_excused(self, mismatch: Mismatch) -> bool:
         """Return whether a mismatch, or else each of its fields, has an excuse by the habits that are known by now."""
         question, habits = mismatch.question, self.habits[mismatch.question.read]
-        if self.late_effects.explain(mismatch):
-            return True
         if mismatch.may_be_expiry:
             changes = self.objects.operations(question.key)
             was_too_soon = self.is_too_soon(question, mismatch.expected.time_ns, mismatch.since)
@@ -153,14 +136,16 @@ class Pairs:
         replies = self.since_last_change(question)
         if replies is None or self.objects.may_be_undone_since(question.key, replies.position):
             return None
-        awaits_queue = self.had_pending(replies) and not self.objects.has_fault_followed(replies.position)
-        is_exempt = "*" in self._declared[question.read].volatile or awaits_queue
+        is_exempt = "*" in self._declared[question.read].volatile
         return None if is_exempt or self.is_too_soon(question, replies.time_ns, replies.position) else replies
 
-    def had_pending(self, replies: Replies) -> bool:
-        """Return whether these replies describe one object, and a queued change of it was not done."""
+    def may_precede_queue(self, replies: Replies) -> bool:
+        """Return whether a queued change may take effect after these replies."""
         question = replies.question
-        return self._declared[question.read].has_key and not self.queued.is_done(question.key, replies)
+        key = self._key_concerned(question)
+        if self.objects.may_wait_indefinitely(key):
+            return True
+        return self.objects.has_queued_change(key) and self.is_too_soon(question, replies.time_ns, replies.position)
 
     def is_too_soon(self, question: Question, time_ns: int, position: int) -> bool:
         """Return whether a read at this time and position came before it had to show the last change."""
@@ -169,9 +154,11 @@ class Pairs:
 
     def changed_ns(self, question: Question, position: float) -> int:
         """Return the time of the last change before a position that concerns a question."""
-        if self._declared[question.read].has_key:
-            return self.objects.changed_ns(question.key, position)
-        return self.objects.changed_ns(None, position)
+        return self.objects.changed_ns(self._key_concerned(question), position)
+
+    def _key_concerned(self, question: Question) -> str | None:
+        """Return the key of a question's object, or None if it may concern every object."""
+        return question.key if self._declared[question.read].has_key else None
 
     def settled_ns(self, questions: Iterable[Question]) -> int:
         """Return the time from which the answers to these questions must show all changes so far."""

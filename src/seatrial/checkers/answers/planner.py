@@ -85,21 +85,21 @@ class Planner:
         return {question.key for findings in rare for question in findings}
 
     def is_awaiting_queue(self, key: str) -> bool:
-        """Return whether an object has a change that was answered with 202, and that no read has shown."""
-        return self._pairs.queued.is_awaited(key)
+        """Return whether an object may have a change that was answered with 202, and has not taken effect."""
+        if not self._objects.has_queued_change(key):
+            return False
+        questions = (Question(read, key) for read in self._pairs.habits)
+        return self._objects.may_wait_indefinitely(key) or self.now_ns() < self._pairs.settled_ns(questions)
 
-    def is_queue_worth_awaiting(self, key: str) -> bool:
-        """Return whether it also looks as it did before. Once it has changed, a longer wait rarely proves more."""
-        return self._pairs.queued.is_worth_awaiting(key)
-
-    def is_missing(self, key: str) -> bool:
-        """Return whether no read's last answer has an object."""
-        last = ((habits, self._pairs.replies.get(Question(read, key))) for read, habits in self._pairs.habits.items())
-        return not any(replies and habits.exists(replies.answers[0]) for habits, replies in last)
-
-    def is_watching_queue_twins(self) -> bool:
-        """Return whether twins are waiting for queued changes. If that is cancelled, it must begin again."""
-        return self._pairs.late_effects.has_open_experiment
+    def shown_values(self, key: str) -> dict[tuple[str, str], list[str]]:
+        """Return the compared values in the last answers that have an object, by read and path."""
+        values = {}
+        for read, habits in self._pairs.habits.items():
+            replies = self._pairs.replies.get(Question(read, key))
+            if replies and habits.exists(replies.answers[0]):
+                fields = replies.answers[0].fields
+                values |= {(read, path): fields[path] for path in fields if not habits.is_ignored_over_time(path)}
+        return values
 
     def keys_awaiting_twins(self) -> list[str]:
         """Return the objects that may have expired in a fault. They must get no further change."""
@@ -115,8 +115,9 @@ class Planner:
         return list(self._pairs.listings.moved)
 
     def is_unread(self, key: str) -> bool:
-        """Return whether no read has been answered since the object's last change."""
-        return not any(self._pairs.since_last_change(Question(read, key)) for read in self.comparison.habits)
+        """Return whether no read has been answered since the object's last change has taken effect."""
+        last = filter(None, (self._pairs.since_last_change(Question(read, key)) for read in self.comparison.habits))
+        return all(map(self._pairs.may_precede_queue, last))
 
     def remembers(self, key: str) -> bool:
         """Return whether an object exists, and has an answer that the next one must equal."""

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.fields import ORDER, WHOLE, describe_differences, for_any_id
-from seatrial.checkers.answers.habits import Habit, Habits, Reason
+from seatrial.checkers.answers.habits import Habit, Habits, Reason, listed
 from seatrial.checkers.answers.http_fields import header_at, is_status
 from seatrial.checkers.answers.log import Declaration
 from seatrial.checkers.answers.recurrences import is_excusable
@@ -69,13 +69,33 @@ def lines_of(proposals: Iterable[Proposal], declared: Mapping[str, Declaration])
 
 def all_lines(comparison: Comparison) -> list[Line]:
     """Return the lines for a run's habits, and for those of its findings that a sound system could have."""
-    found = list(for_habits(comparison))
+    found = [*for_habits(comparison), *_for_queue(comparison)]
     found += (Proposal(read, "volatile", "*", _INCOMPARABLE) for read in comparison.pairs.listings.incomparable())
     for mismatch in (one.mismatch for one in comparison.decisions.findings()):
         when = "between nodes" if mismatch.may_be_lag else "after a restart"
         proposals = for_mismatch(mismatch, comparison)
         found += (one._replace(evidence=f"{one.evidence} {when}, which may be a bug") for one in proposals)
     return lines_of(found, comparison.settings.declared)
+
+
+def reads_lacking_time(comparison: Comparison) -> list[str]:
+    """Return the reads that need `settles_within`, because a change was answered with 202."""
+    reads = comparison.settings.durable_reads if comparison.objects.queued_operations else ()
+    return [read.name for read in reads if not read.settles_within]
+
+
+def describe_queued(operations: Iterable[str]) -> str:
+    return f"the status 202 was returned for {listed(set(operations))}"
+
+
+def _for_queue(comparison: Comparison) -> Iterator[Proposal]:
+    """Yield the longest time that any read has needed to show a change, for each read that must declare one."""
+    arrivals = filter(None, (habits.slowest_arrival for habits in comparison.habits.values()))
+    seconds = max((one.seconds for one in arrivals), default=0)
+    seen = f"a change took up to {seconds:.1f} s to show" if seconds else "no change was seen to show late"
+    evidence = f"{describe_queued(comparison.objects.queued_operations)}, and {seen}; allow more if it can take longer"
+    for read in reads_lacking_time(comparison):
+        yield Proposal(read, "settles_within", max(1, math.ceil(seconds)), evidence)
 
 
 def for_habits(comparison: Comparison) -> Iterator[Proposal]:
@@ -90,7 +110,8 @@ def for_habits(comparison: Comparison) -> Iterator[Proposal]:
         for reason in (one for one in Reason if one not in (Reason.EXPIRES, Reason.SETTLES)):
             for habit in (one for one in habits.learned[reason].values() if one.path not in garbled):
                 yield from _for_field(habit, habits)
-        if (slowest := habits.slowest_arrival) and slowest.path not in garbled:
+        slowest = None if name in reads_lacking_time(comparison) else habits.slowest_arrival
+        if slowest and slowest.path not in garbled:
             yield Proposal(name, "settles_within", math.ceil(habits.settling_ns / 1e9), slowest.evidence)
     yield from _for_expiry(comparison)
 

@@ -111,7 +111,6 @@ class Mismatch:
         is_counter: Whether `expected` is the peak of a declared counter.
         is_beyond_expiry: Whether the object may expire, but its twins kept this at the same age.
         since: The position of the survey that gave `expected`, if that is an earlier answer.
-        pending: For each object concerned, the queued changes that were not done when `expected` was given.
         named: The objects that a read without a key has lost, gained or moved. They may expire, and so are read again.
         twins: Is set if `expected` is the answer of a twin.
     """
@@ -125,7 +124,6 @@ class Mismatch:
     may_be_lag: bool = True
     may_be_expiry: bool = False
     since: int = 0
-    pending: Mapping[str, Sequence[Change]] = field(default_factory=dict)
     named: Sequence[str] = ()
     is_counter: bool = False
     is_beyond_expiry: bool = False
@@ -204,7 +202,7 @@ def _by_field(mismatch: Mismatch) -> list[Mismatch]:
 
 
 def is_broken(mismatch: Mismatch, habits: Habits) -> bool:
-    """Return whether a node fails at a read that all nodes used to answer, in a way that no standby explains."""
+    """Return whether a node fails at a read in a way that no standby explains."""
     if mismatch.signature.anomaly != UNREADABLE or habits.excuses_refusal({}):
         return False
     return any(reply.is_broken for reply in mismatch.errors.values())
@@ -343,14 +341,18 @@ def failed_reads(replies: Replies, earlier: Replies | None, habits: Habits) -> I
     if not replies.errors:
         return
     if replies.answers:
+        errors, must_all_answer = replies.errors, not habits.excuses_refusal({})
+        broken = {node: one for node, one in errors.items() if one.is_broken and one.failure is Failure.REFUSED}
         # If only some nodes answered before, the leader or the owner of the object may have changed.
         if earlier is not None and not earlier.failures:
             signature, expected = _signature(UNREADABLE, replies), earlier.answers[0]
-        elif habits.is_served_by_all and not habits.excuses_refusal({}):
+        elif broken and must_all_answer:  # A node may decline a read that it has never served, but not fail at it.
+            signature, expected, errors = _signature(UNREADABLE, replies), replies.answers[0], broken
+        elif habits.is_served_by_all and must_all_answer:
             signature, expected = refusal_by_one_node(replies.question.read), replies.answers[0]
         else:
             return
-        yield Mismatch(signature=signature, replies=replies, expected=expected, errors=replies.errors)
+        yield Mismatch(signature=signature, replies=replies, expected=expected, errors=errors)
     elif earlier is not None and not replies.late:
         is_gone = habits.missing is None  # This read fails for every missing object.
         yield Mismatch(

@@ -17,9 +17,9 @@ from enum import Enum, auto
 from typing import Final
 
 from seatrial.checkers.answers import learning, rules
+from seatrial.checkers.answers.expiries import LATENESS_NS
 from seatrial.checkers.answers.fields import Difference, IsExcused
 from seatrial.checkers.answers.habits import Habits
-from seatrial.checkers.answers.late_effects import LATENESS_NS
 from seatrial.checkers.answers.log import UNUSED_KEY, Failure, Question, Reading, Role, Survey, SurveyKind
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import UNREADABLE, Mismatch, Replies
@@ -98,7 +98,6 @@ class OpenSurvey:
             self._served_reads.setdefault(question.read, set()).update(reply.nodes)
         if question.key == UNUSED_KEY:
             learning.from_unused_key(replies, habits)
-        self._pairs.queued.add_replies(replies)
         self._count_refusals(replies, habits)
         if 0 < self._refusals[question] < ATTEMPTS and not self._pairs.settings.may_lack_evidence:
             return  # A further attempt follows.
@@ -139,7 +138,7 @@ class OpenSurvey:
         habits = self._pairs.habits[newer.question.read]
         changed: set[str] = set()
         may_lose_objects = not habits.declared.has_key and self._may_age(older)
-        has_cause = may_lose_objects or not self._pairs.queued.are_all_done(older)
+        has_cause = may_lose_objects or self._pairs.may_precede_queue(older)
         for before, after in older.by_node_with(newer):
             for path, text in habits.varying(before, after).items():
                 changed.add(path)
@@ -232,8 +231,6 @@ class OpenSurvey:
         """Return whether these replies need another reading even if they have no mismatch."""
         question, habits = replies.question, self._pairs.habits[replies.question.read]
         if replies.time_ns in self._cleared_ns.get(question, {}).values():  # Its end may be luck.
-            return True
-        if self._pairs.queued.needs_another_reading(replies):
             return True
         has_stopped_serving = question.key == UNUSED_KEY and not replies.answers and habits.missing is not None
         may_be_loading = bool(replies.late) or has_stopped_serving

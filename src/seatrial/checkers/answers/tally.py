@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from seatrial.checkers.answers.fields import BLANK, Answer, is_within, without_ids
 from seatrial.checkers.answers.habits import Habits, not_compared
 from seatrial.checkers.answers.http_fields import HTTP_STATUS, header_at
-from seatrial.checkers.answers.log import Failure, Peak, Question
+from seatrial.checkers.answers.log import Failure, Peak, Question, Reading
 from seatrial.checkers.answers.rules import Replies
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission
@@ -75,16 +75,30 @@ class Tally:
         self._between_nodes: set[Question] = set()
         self._spans: list[Span] = []
         self._keys: set[str] = set()
-        # The next three are by the name of the read.
+        # The others are by the name of the read.
         self._values: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self._errors: defaultdict[str, dict[int | None, str]] = defaultdict(dict)
         self._last_error: dict[str, str] = {}
         self._answered: set[str] = set()
+        self._working: defaultdict[str, set[int | None]] = defaultdict(set)  # the nodes that answered or declined it
+        self._broken: defaultdict[str, dict[int | None, str]] = defaultdict(dict)  # the nodes' errors in checks
 
     @property
     def objects(self) -> int:
         """The number of existing objects that have been compared in any way."""
         return len(self._keys)
+
+    def add_reading(self, reading: Reading) -> None:
+        for reply in reading.replies:
+            if reply.failure in (None, Failure.REFUSED) and not reply.is_broken:
+                self._working[reading.question.read].update(reply.nodes)
+
+    def always_failing(self, read: str) -> dict[int | None, str]:
+        """Return the last error of each node that has failed at a read, and has never answered or declined it."""
+        return {node: error for node, error in self._broken[read].items() if node not in self._working[read]}
+
+    def is_answered(self, read: str) -> bool:
+        return read in self._answered
 
     def add(self, replies: Replies, habits: Habits, earlier: Replies | None, floors: Sequence[Peak]) -> None:
         """Count the last replies of a check, which were compared with `earlier` ones and with the counters' peaks."""
@@ -123,6 +137,8 @@ class Tally:
         may_be_missing = habits.missing is None and not replies.answers  # Some reads fail for every missing object.
         for node, reply in replies.failures.items():
             self._last_error[read] = reply.error
+            if reply.is_broken:
+                self._broken[read][node] = reply.error
             if not (may_be_missing and reply.failure is Failure.REFUSED):
                 self._errors[read][node] = reply.error
 

@@ -89,10 +89,6 @@ class Timeline:
         """Its state when it was last read. No read is sent if each of them needs a change that it lacks."""
         return self.states[-1] if self.states else State(len(self.responses), self.episodes)
 
-    @property
-    def was_read_since_change(self) -> bool:
-        return self.last_state.changes == len(self.responses)
-
     def add_replies(self, replies: Replies, episodes: int) -> None:
         """Add replies to its current state, or begin a new one after a change or a fault."""
         if self.retried:  # No twin gets its changes in that order.

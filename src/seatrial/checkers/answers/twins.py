@@ -8,11 +8,6 @@ recovery has lost a counter. Twins also show which answers are possible if the f
 Two objects also differ for harmless reasons, such as random ids. Further twins show those, and so does the twin of a
 *reference*: an older object, as it was before it met any fault.
 
-A queued change without a key, such as a purge, may reach an object that was created after its request, and be over
-before the twins exist. So an object that differs from its twins is no finding if `late_effects` explains that. It is
-no pass either, because a recovery that loses the next write may leave the same difference. That experiment
-sends the change again, to all objects, which can then have no twins. If none has had one, the run is no pass.
-
 Invariant: a difference counts only if all twins show it, and if they equalled the original before the fault.
 Whatever differs between twins, or between a twin and a reference, is listed by `omissions`.
 """
@@ -36,7 +31,6 @@ from seatrial.checkers.answers.sequences import Timing
 from seatrial.checkers.answers.timelines import MISSING, UNREADABLE, State, Timeline, without_key
 from seatrial.checkers.answers.twin_rules import ACCEPTANCE, FieldOfTwin, IsIgnored, RetriedRefusal, TwinDifference
 from seatrial.checkers.problems import Omission, OmissionKind, Signature
-from seatrial.text.wording import plural
 
 TWINS_MIN: Final = 12  # for a new signature. With fewer, a change with a random result could look like damage.
 
@@ -48,29 +42,23 @@ class Twins:
         originals: The objects of that experiment, by key.
         compared: The objects that have been compared with a twin, each with the number of episodes by then.
         established: The signatures that have had the whole experiment.
-        possibly_purged: The objects whose difference would be a finding, if a queued change did not explain it.
     """
 
     def __init__(self, pairs: Pairs, is_excused: IsExcused) -> None:
         self._settings = pairs.settings
         self._declared = pairs.settings.declared
         self._objects = pairs.objects
-        self._queued = pairs.queued
-        self._late_effects = pairs.late_effects
         self._is_excused = is_excused
         self._varying: defaultdict[str, set[str]] = defaultdict(set)  # the paths that differ anyway, by operation
         self._skipping: set[str] = set()
         self._undecided: dict[Signature, str] = {}  # with a key
         self._was_cut_short = False
-        self._disturbed: set[str] = set()  # the objects that a twin could imitate until an experiment changed them
-        self._unchecked: set[str] = set()  # those of them that have had further changes, which only twins could check
         self.reads = {name: one for name, one in pairs.habits.items() if one.declared.has_key}
         self.timelines: dict[str, Timeline] = {}
         self.originals: dict[str, Original] = {}
         self._disputed: defaultdict[Question, set[str]] = defaultdict(set)
         self.compared: set[tuple[str, int]] = set()
         self.established: set[Signature] = set()
-        self.possibly_purged: list[str] = []
 
     def timeline(self, key: str) -> Timeline:
         if key not in self.timelines:
@@ -79,23 +67,6 @@ class Twins:
 
     def add_response(self, entry: Responded) -> None:
         self.timeline(entry.key).responses.append(entry)
-        if entry.key in self._disturbed:
-            self._unchecked.add(entry.key)
-
-    def note_keyless_experiment(self) -> None:
-        """Note the objects that can have no twin once an experiment has sent a change without a key."""
-        self._disturbed.update(filter(self.as_original, self.timelines))
-
-    def note_ordinary_keyless_change(self) -> None:
-        """Forget the objects that would have lost their twins even without an experiment, because they are unread."""
-        self._unchecked = {key for key in self._unchecked if self.timeline(key).was_read_since_change}
-        if not self._unchecked:
-            self._disturbed.clear()
-
-    @property
-    def were_prevented_by_purge(self) -> bool:
-        """Whether no object was compared, because a change that had reached newer objects had to be sent again."""
-        return bool(self._unchecked) and not self.compared and any(map(self._late_effects.had_twin, self._disturbed))
 
     def exclude(self, mismatch: Mismatch) -> None:
         """Leave the fields of this object to the check that has seen them differ."""
@@ -109,10 +80,7 @@ class Twins:
         if baseline is None or state is None or is_reported_as_lost or not self._can_repeat_changes(timeline):
             return None
         original = original_of(timeline, baseline, state, self._declared, has_crashed=objects.has_met_crash(key))
-        if original is None:
-            return None
-        original.pending = {read: self._queued.pending(key, replies) for read, replies in baseline.replies.items()}
-        if objects.are_links_merely_slow:
+        if original and objects.are_links_merely_slow:
             original.was_delayed = [one.step.timing for one in original.later_responses] == [Timing.DURING]
         return original
 
@@ -120,10 +88,8 @@ class Twins:
         """Return whether an object has got only its own logged changes, and no fault has met one in a queue."""
         if self._objects.keyless_changes(timeline.key) or not timeline.is_complete:
             return False
-        if not any(one.is_queued for one in self._objects.changes(timeline.key)):
-            return True
-        waits_for_queue = all(read.declared.settles_within for read in self.reads.values())
-        return waits_for_queue and all(one.step.timing is Timing.BEFORE for one in timeline.responses)
+        is_queued = any(one.is_queued for one in self._objects.changes(timeline.key))
+        return not is_queued or all(one.step.timing is Timing.BEFORE for one in timeline.responses)
 
     def as_reference(self, key: str) -> Original | None:
         """Return an object of an earlier episode as it was when it was first read, before it met any fault."""
@@ -171,21 +137,10 @@ class Twins:
             for difference in found:
                 self._varying[difference.operation].update(set(difference.general_paths()) - {EXISTENCE})
 
-    def pending_mismatches(self) -> list[Mismatch]:
-        """Return the differences from twins that would be new findings, but that a queued change may explain."""
-        new = (one for one in self.originals.values() if not one.is_reference and self._has_new_signature(one))
-        return [mismatch for original in filter(self.is_credible, new) for mismatch in self._possible_purge(original)]
-
-    def _has_new_signature(self, original: Original) -> bool:
-        return any(one.signature not in self.established for one in self.mismatches(original))
-
     def conclude(self) -> list[Mismatch]:
         """End the experiment, and return the mismatches that count."""
         suspects = {one: self.mismatches(one) for one in self.originals.values() if not one.is_reference}
         credible = [one for one in suspects if self.is_credible(one) and not self._lacks_further_twins(one)]
-        purged = list(filter(self._is_explained_by_queue, credible))
-        self.possibly_purged += (one.key for one in purged if len(one.twins) >= TWINS_MIN)
-        credible = [one for one in credible if one not in purged]
         for original in credible:
             self._note_excuses(original)
             if self._lacks_answer(original):
@@ -214,9 +169,6 @@ class Twins:
         """Yield the fields and the objects that the experiments have left out or undecided."""
         if self._was_cut_short:
             yield Omission("not decided: a comparison with twins ran out of time", OmissionKind.CHECK, "twins")
-        if self._unchecked:
-            text = f"{plural(len(self._unchecked), 'object')} with twins after a further change, because Seatrial had "
-            yield not_compared(f"{text}repeated a change without a key to see what it does", "twins after a purge")
         for operation in self._declared:
             if paths := self._varying[operation]:
                 text = f"{listed(paths)} of {operation} with that of a twin, because it differed without a fault"
@@ -241,22 +193,6 @@ class Twins:
             return False
         has_equal_length = len(original.twins[-1].key) == len(original.key)  # A size may include that of the key.
         return has_equal_length and not any(self.differences_before_fault(original))
-
-    def _is_explained_by_queue(self, original: Original) -> bool:
-        mismatches = self._possible_purge(original)
-        return bool(mismatches) and all(map(self._late_effects.is_explained_by_twin, mismatches))
-
-    def _possible_purge(self, original: Original) -> list[Mismatch]:
-        """Return how it differs from its youngest twin, if changes were pending at its baseline."""
-        if not (any(original.pending.values()) and self.differences(original)):
-            return []
-        mismatches: list[Mismatch] = []
-        for difference in self._of_states(original, original.twins[-1].last_state, original.state):
-            if changes := original.pending.get(difference.operation):
-                since = original.baseline.replies[difference.operation].position
-                found = _mismatches(original, difference)
-                mismatches += (replace(one, since=since, pending={original.key: changes}) for one in found)
-        return mismatches
 
     def missing_partial_twins(self, original: Original) -> list[tuple[int, ...]]:
         """Return the changes to omit from each partial twin that it still needs."""

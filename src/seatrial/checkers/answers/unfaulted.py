@@ -47,8 +47,6 @@ class Unfaulted:
             return
         if not (habits.declared.has_key or self._listings.is_whole(earlier)):
             return
-        if not (is_expiring or self._pairs.queued.are_all_done(earlier)):
-            return
         for ageing in self._on_each_node(replies, earlier, habits):
             self._learner.from_repetition(ageing, habits)
         if is_expiring and question in self._learner.moved:  # A further repetition is compared with this one.
@@ -62,11 +60,9 @@ class Unfaulted:
                 self._learner.from_expiring(ageing, habits)
 
     def _on_each_node(self, replies: Replies, earlier: Replies, habits: Habits) -> Iterator[Ageing]:
-        """Yield each node's two answers, unless a queued change may have caused their difference."""
+        """Yield each node's two answers."""
         for before, after in earlier.by_node_with(replies):
-            ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
-            if not self._is_work_of_queue(ageing, earlier):
-                yield ageing
+            yield Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
 
     def learn_from_ageing(
         self, replies: Replies, survey: Mapping[Question, Replies], suspects: Callable[[], list[Mismatch]]
@@ -78,18 +74,15 @@ class Unfaulted:
             return []
         if not (habits.declared.has_key or self._pairs.is_unchanged_since(question, earlier.position)):
             return []
+        if self._pairs.may_precede_queue(earlier):
+            self._time_queue(replies, earlier, habits)
+            return []
         drifts = self._pairs.over_time(replies, earlier, survey)
         changed = {path: text for one in drifts for path, text in one.differences.items()}
         before, after = earlier.answers[0], (replies.answers or earlier.answers)[0]
         if drifts and drifts[0].actual:  # Only a part of a list may have been compared.
             before, after = drifts[0].expected, drifts[0].actual
         ageing = Ageing(before, after, changed, self._age_s(replies, earlier))
-        of_read = [one for one in suspects() if one.question.read == question.read]
-        needs_habit = any(not one.pending for one in of_read)  # Any other suspect gets a twin of its own.
-        # A queued change may alter any field, so such an object shows a habit only if a suspect may need that.
-        may_learn = self._pairs.queued.are_all_done(earlier) or (replies.answers and needs_habit)
-        if self._is_work_of_queue(ageing, earlier) or not may_learn:
-            return []
         if not habits.declared.has_key:
             self._learner.from_listing(ageing, habits, self._listings.no_longer_named(replies, earlier))
         elif EXISTENCE in changed or learning.is_refused_as_missing(replies, habits, survey):
@@ -98,16 +91,15 @@ class Unfaulted:
             self._learner.from_ageing(ageing, habits)
         drifts = [one for one in drifts if all(map(habits.is_ignored_over_time, one.differences))]
         learning.from_fluctuation(replies, earlier, habits)
+        of_read = [one for one in suspects() if one.question.read == question.read]
         learning.from_suspects(replies, of_read, habits, self._objects)
         return drifts if self._objects.is_settled(question.key) else []
 
-    def _is_work_of_queue(self, ageing: Ageing, earlier: Replies) -> bool:
-        """Return whether a queued change may have caused a difference, which then shows no habit."""
-        queued, habits = self._pairs.queued, self._habits[earlier.question.read]
-        if queued.are_all_done(earlier):
-            return False
-        is_total = not habits.declared.has_key
-        return is_total or queued.has_shown_since(earlier) or self._learner.looks_like_arrival(ageing, habits)
+    def _time_queue(self, replies: Replies, earlier: Replies, habits: Habits) -> None:
+        """Learn how late a queued change has shown. Its object can show no other habit."""
+        for before, after in earlier.by_node_with(replies):
+            ageing = Ageing(before, after, habits.compare(before, after), self._age_s(replies, earlier))
+            self._learner.from_queue(ageing, habits)
 
     def _age_s(self, replies: Replies, earlier: Replies) -> float:
         changed_ns = self._pairs.changed_ns(replies.question, replies.position)

@@ -24,9 +24,6 @@ MANY_MATCHES: Final = 8  # With so many, a third of the objects is enough, becau
 WORDS_MAX: Final = 64  # of a command
 _DECIMAL: Final = re.compile(r"[+-]?\d{1,30}(\.\d*)?([eE][+-]?\d{1,2})?")
 _FLOAT: Final = re.compile(r"-?\d+[.e][-+\de]+")  # the text of a field with a finite one
-# In place of a field's name, these mark the start of a generated text, and an argument that any field may return.
-TEXT: Final = "{text}"
-ARGUMENT: Final = "{argument}"
 Argument: TypeAlias = tuple[str, str, str]  # the names of a read, of a change, and of an argument of that change
 
 
@@ -139,13 +136,6 @@ class Written:
     def has_named(self, key: str, path: str, values: Iterable[str]) -> bool:
         """Return whether the body of one of an object's changes had one of these values, in a field of this name."""
         return any((last_name(path), value) in self._named.get(key, ()) for value in values)
-
-
-def marks_of(change: Change, declared: Declaration) -> set[tuple[str, str]]:
-    """Return the values by which an answer could show a change, each with the name of the field that would have it."""
-    texts = {(TEXT, f'"{text}') for text in change.texts}
-    arguments = {(ARGUMENT, text) for text in _arguments_of(change).values()}
-    return _body_fields(change, declared.constants) | texts | arguments
 
 
 def _body_fields(change: Change, constants: Iterable[tuple[str, str]]) -> set[tuple[str, str]]:

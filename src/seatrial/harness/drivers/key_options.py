@@ -13,7 +13,7 @@ from difflib import get_close_matches
 from typing import Any, Final, get_args, get_origin
 
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.drivers.toml_schema import OperationTable, SystemFile, Table, fields_of
+from seatrial.harness.drivers.toml_schema import DAY_S, OperationTable, SystemFile, Table, fields_of
 from seatrial.harness.operations.declaration import operations_of
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.structs import parse_struct
@@ -80,9 +80,16 @@ def set_keys(driver: Driver, options: Mapping[str, object]) -> None:
                 _set_key_of_operation(driver, match["operation"], match["key"], given)
             else:
                 value = _parse(SystemFile, option, given)
-                setattr(driver, option, (seconds(str(value)) or None) if option in _DURATIONS else value)
+                setattr(driver, option, _seconds_of(value) if option in _DURATIONS else value)
         except (ValueError, AttributeError) as error:  # A driver may have a read-only property for the key.
             raise ValueError(f"option {option}={given!s:.100}: {error}") from error
+
+
+def _seconds_of(duration: object) -> float | None:
+    """Return a duration in seconds, or None for the default. Raises ValueError."""
+    if (duration_s := seconds(str(duration))) > DAY_S:
+        raise ValueError("the value must be at most 24h; a bare number is in seconds")
+    return duration_s or None
 
 
 def _set_key_of_operation(driver: Driver, name: str, key: str, given: object) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import count
@@ -62,7 +62,6 @@ def operations_client(system: SystemFile, base: type[Client] | None, problems: l
     if errors or not entries:
         return None
     operations = list(_with_ids_as_keys(operations))
-    operations = [replace(one, deletes=_reads_deleted_by(one, operations, entries)) for one in operations]
     attributes = {f"operation {one.name}": one for one in operations}
     return type(base.__name__ if base else "[operations]", (base or DescribedClient,), attributes)
 
@@ -77,19 +76,6 @@ def _with_ids_as_keys(operations: Sequence[Operation]) -> Iterator[Operation]:
         # A change that needs an id itself returns that of a part, such as a row, which other objects may have too.
         paths = () if uses_id else sorted(field.path for field in unique if field.operation == one.name)
         yield replace(one, has_key=True, ids=paths) if uses_id or returns_id else one
-
-
-def _reads_deleted_by(
-    change: Operation, operations: Sequence[Operation], entries: Mapping[str, OperationTable]
-) -> list[str]:
-    """Return the reads of the object that a request asks to DELETE, or of its parts. A body may narrow that."""
-    entry = entries[change.name]
-    has_body = entry.json is not None or entry.body is not None
-    if entry.method.upper() != "DELETE" or has_body or not change.has_key:
-        return []
-    deleted = entry.path.rstrip("/")
-    reads = (one.name for one in operations if one.reads)
-    return [name for name in reads if f"{entries[name].path}/".startswith((f"{deleted}/", f"{deleted}?"))]
 
 
 def _operation(name: str, entry: OperationTable, system: SystemFile, base: type[Client] | None) -> Operation:

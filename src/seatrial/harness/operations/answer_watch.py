@@ -33,7 +33,6 @@ from seatrial.checkers.answers.log import (
     TwinsRead,
 )
 from seatrial.checkers.answers.planner import SETTLE_S, Planner
-from seatrial.checkers.answers.queued import QUEUE_WAIT_S_MAX
 from seatrial.checkers.answers.sequences import ChangeSequence, Step
 from seatrial.env import Rng
 from seatrial.harness.operations.change_sender import ChangeSender
@@ -105,16 +104,7 @@ class AnswerWatch:
             await self._survey(SurveyKind.REPETITION, changed)
         if self._may_show_changes_late() and not sequences:
             await self._watch(actions.Watch(keys, REFRESH_S, CALIBRATION_S))
-        if not self._settings.has_cohort:  # A cohort waits for each of its own queued changes.
-            are_hidden = partial(self._are_all_in_queue, keys)
-            await self._watch(actions.Watch(keys, QUEUE_WAIT_S_MAX, is_wanted=are_hidden))
         await self.discard_old_keys(scripted)
-
-    def _are_all_in_queue(self, keys: Sequence[str]) -> bool:
-        """Return whether no read shows any of these objects yet, so that a short run may have nothing to compare."""
-        can_show = any(read.has_key for read in self._requests.reads)
-        is_awaited = any(map(self.planner.is_queue_worth_awaiting, keys))
-        return can_show and is_awaited and all(map(self.planner.is_missing, keys))
 
     async def _await_service(self, changes: Sequence[Operation]) -> None:
         """Wait while a system that has just started refuses everything.

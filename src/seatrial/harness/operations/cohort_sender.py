@@ -86,11 +86,11 @@ class CohortSender:
         began = self._now()
         # A recovered object keeps to one node. Otherwise, a lagging replica could make it differ from its twin.
         fixed_nodes = self._shuffled_nodes(member) if member.was_changed else None
-        may_be_queued = False
+        queued = ""  # the operation of the last change, if that was answered with 202
         for sent, batch in enumerate(self.cohort.batches(member, self.timing)):
-            if may_be_queued and not self.log.settings.declared[batch[0].operation].adds_read:
-                await self._await_queue(member)
-                may_be_queued = False
+            if not self.log.settings.declared[batch[0].operation].adds_read:
+                await self._await_queue(member, queued)
+                queued = ""
             deadline = self._deadline if sent < LONG_ENOUGH else began + LONG_ENOUGH_S
             if member.is_drawn and self._now() > deadline:
                 member.put_back(batch)
@@ -105,16 +105,15 @@ class CohortSender:
             completions = [await sending[0]] if len(batch) == 1 else await asyncio.gather(*sending)
             for step, completion in zip(batch, completions, strict=True):
                 self._note(member, step, completion)
-                may_be_queued |= is_queued(completion.value)
+                queued = step.operation if is_queued(completion.value) else queued
             if any(completion.timed_out for completion in completions):
                 return False
-        if may_be_queued:
-            await self._await_queue(member)
+        await self._await_queue(member, queued)
         return True
 
-    async def _await_queue(self, member: Member) -> None:
-        if self.queue:
-            await self.queue.await_change(member.key)
+    async def _await_queue(self, member: Member, operation: str) -> None:
+        if self.queue and operation:
+            await self.queue.await_change(member.key, operation)
 
     def _note(self, member: Member, step: Step, completion: Completion) -> None:
         is_accepted = completion.type is OpType.OK

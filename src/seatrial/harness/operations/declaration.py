@@ -33,7 +33,6 @@ class Operation:
         adds_read: True for a recorded read. It is a step like a change, after which its object's read includes it.
         body: The body of its HTTP request, with the placeholders.
         ids: The paths in its response of the ids by which the reads find the object.
-        deletes: The reads that get a resource for which it sends HTTP's DELETE.
     """
 
     name: str
@@ -55,7 +54,6 @@ class Operation:
     settles_within: float = 0
     body: str = ""
     ids: Sequence[str] = ()
-    deletes: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         if not isinstance(self.weight, int | float) or not 0 < self.weight < math.inf:
@@ -129,7 +127,6 @@ class Operation:
             settles_within=self.settles_within,
             constants=constants_in(self.body),
             ids=tuple(self.ids),
-            deletes=tuple(self.deletes),
         )
 
 
@@ -172,6 +169,7 @@ def operation(
         volatile: The paths of the fields that a restart may discard, such as a login, or `["*"]` for the whole object.
             For a change, this applies only to the objects that have received it.
         settles_within: The seconds within which a read shows a change, such as the refresh interval of an index.
+            Every read needs it if a change is answered with the status 202.
     """
     paths: dict[str, Any] = {"ignore": ignore, "grows": grows, "unordered": unordered, "volatile": volatile}
     traits: dict[str, Any] = {"expires": expires, "resets": resets, "deferred": deferred, "atomic": atomic}

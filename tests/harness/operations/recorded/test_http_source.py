@@ -100,25 +100,6 @@ def test_the_id_of_a_deleted_object_is_not_used_again_unless_the_deletion_was_re
     assert notes.read() is None
 
 
-@pytest.mark.parametrize("status", [200, 400])
-def test_a_read_does_not_show_a_queued_creation_by_the_answer_that_any_name_gets(status):
-    class Lists(Notes):
-        items = ()
-
-        def respond(self, request):
-            name = request.url.path.rpartition("/")[2]
-            if request.method == "PUT":
-                return httpx.Response(202)
-            has_items = self.items and name == "n2"
-            return httpx.Response(200 if has_items else status, json={name: self.items if has_items else []})
-
-    (lists := Lists()).source.is_queued = lambda key: True
-    lists.send(Call("PUT /v1/notes/{key}", {}), Call("GET /v1/notes/{key}", {}))
-    assert lists.read() is None
-    lists.items = ["tea"]
-    assert lists.read()["GET {key}.n2"] == [["tea"]]
-
-
 def test_an_object_whose_changes_were_all_refused_is_not_deleted():
     (notes := Notes()).status = 400
     with pytest.raises(Failed, match="HTTP 400"):

@@ -105,6 +105,38 @@ def test_only_a_fault_of_the_clocks_may_end_an_object_before_its_deadline(kind, 
     assert verdict_of(judge(record_of(store), Checks())) == result
 
 
+@pytest.mark.parametrize(("damage", "result"), [("", "VALID"), ("undoes-drop", "INVALID")])
+def test_an_object_that_has_expired_must_stay_gone(damage, result):
+    class Brief(Tables):
+        async def change(self, name, client, key, value):
+            self.tables[key] = {"rows": [], "until": now() + 0.7}
+
+    assert verdict_of(judge(record_of(Brief(case_of(damage, objects=None))), Checks())) == result
+
+
+@pytest.mark.parametrize(("damage", "result"), [("", "UNKNOWN"), ("forgets", "INVALID")])
+def test_a_twin_gets_as_old_as_its_original_to_show_an_undeclared_expiry(damage, result):
+    class Unmarked(Tables):
+        """Each restart takes so long that the tables expire, or else loses them while they are young."""
+
+        async def describe(self, client, key):
+            await asyncio.sleep(max(0, self._restarted_at + 12 - now()) if not damage else 0)
+            return self._table(key) and {"kind": "table"}
+
+        def restart(self, episode):
+            super().restart(episode)
+            self._restarted_at = now()
+
+        def client_class(self):
+            kind = super().client_class()
+            create = replace(getattr(kind, "operation create"), expires=False)
+            return type("Unmarked", (kind,), {"operation create": create, "timeout": 20})
+
+    judged = judge(record_of(Unmarked(case_of(damage))), Checks())
+    assert verdict_of(judged) == result
+    assert damage or "[operations.create] expires = true" in doubts_in(judged)[0]
+
+
 class Leases(Store):
     """A sound store whose deadlines are whole seconds. It accepts changes that have no effect, and lists its leases."""
 

@@ -26,7 +26,6 @@ class Outcome(Enum):
     FOUND = "the damage is a problem"
     UNKNOWN = "the final checks were cut short, or a habit is not declared"
     ADMITTED = "the run says that it compared nothing across that restart"
-    EXPIRED = "an undeclared expiry is taken for a loss, which is a known limit"
     SILENT = "served damage passes silently"
     FALSE = "a sound store fails"
 
@@ -34,10 +33,8 @@ class Outcome(Enum):
 def outcome_of(case):
     result, has_served_damage = result_of(case)
     assert not [verdict.reason for verdict in result.verdicts if verdict.crashed]
-    if problems := result.problems.keys() - {ACCEPTED.get(case.accepted)}:
-        if has_served_damage:
-            return Outcome.FOUND
-        return Outcome.EXPIRED if problems == {GONE} and "undeclared-expiry" in case.habits else Outcome.FALSE
+    if result.problems.keys() - {ACCEPTED.get(case.accepted)}:
+        return Outcome.FOUND if has_served_damage else Outcome.FALSE
     doubts = [doubt.text for doubt in result.doubts if doubt.subject == "operations"]
     names_habit = UNDECLARED.intersection(case.habits) and all("differ without a fault" in one for one in doubts)
     if doubts and (has_served_damage or names_habit):
@@ -134,9 +131,9 @@ def test_a_node_that_still_lacks_all_objects_does_not_refute_that_it_keeps_dropp
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("habit", "outcome"), [("declared-expiry", Outcome.SOUND), ("undeclared-expiry", Outcome.EXPIRED)]
+    ("habit", "outcome"), [("declared-expiry", Outcome.SOUND), ("undeclared-expiry", Outcome.UNKNOWN)]
 )
-def test_an_expiry_that_no_twin_shows_must_be_declared(habit, outcome):
+def test_a_deadline_that_an_early_change_has_set_must_be_declared(habit, outcome):
     assert outcome_of(Case(habits=(habit,), seed=1254, objects=8)) is outcome
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from base64 import b64decode
 from collections import defaultdict
@@ -15,8 +14,6 @@ from typing import Any, Final, Protocol
 import httpx
 import msgspec
 
-from seatrial.checkers.answers.http_fields import HEADER
-from seatrial.checkers.answers.log import UNUSED_KEY
 from seatrial.checkers.replays import ReplayedStep
 from seatrial.env import Rng
 from seatrial.harness.operations.recorded.http_logins import Login, Sessions
@@ -84,7 +81,6 @@ class HttpSource(Source):
         self._understanding = Understanding()
         self._tally = StepTally(self._understanding.library)
         self._memories: defaultdict[str, _Memory] = defaultdict(_Memory)
-        self._of_missing: dict[Request, str] = {}  # the answers for a name that no change has
 
     def is_change(self, name: str) -> bool:
         return bool(KIND.fullmatch(name))
@@ -197,34 +193,14 @@ class HttpSource(Source):
         """Return a list for each field of each kind of read, so that bugs in two fields get two signatures."""
         answer: dict[str, list[Json]] = {}
         exists, memory = False, self._memories[key]
-        is_being_created = memory.sent - memory.refused == 1 and self.is_queued(key)
         for request, (call, login) in list(memory.reads.items()):
             response = await self._send_read(client, key, request, call, login)
-            if not is_being_created:
-                exists |= response.status_code not in MISSING
-            elif not exists and response.status_code < 300:
-                exists = self._body_of(response, key) != await self._body_of_missing(client, call)
+            exists |= response.status_code not in MISSING
             # The segments before the name may have a version, which looks like an id.
             _, _, rest = call.operation.partition(KEY)
             for name, value in self._answer_of(response).items():
                 answer.setdefault(f"{request.method} {KEY}{rest}.{name}", []).append(value)
         return answer if exists else None
-
-    async def _body_of_missing(self, client: Client, call: Call) -> str | None:
-        """Return a read's answer for a missing object. If that is an empty list, one cannot show a queued creation."""
-        arguments = msgspec.convert(call.arguments, _Arguments)
-        try:
-            request = self._request_of(call, arguments, UNUSED_KEY)
-        except Failed:  # It needs an id that the server has chosen.
-            return None
-        if request not in self._of_missing:
-            response = await self._exchange(client, request, arguments.login, reads=True)
-            self._of_missing[request] = self._body_of(response, UNUSED_KEY)
-        return self._of_missing[request]
-
-    def _body_of(self, response: Any, key: str) -> str:
-        fields = {name: value for name, value in self._answer_of(response).items() if not name.startswith(HEADER)}
-        return re.sub(rf"\b{key}\b", KEY, json.dumps(fields))
 
     def _answer_of(self, response: Any) -> Json:
         """The text of an error is not compared, because it often has a time or the id of the request."""

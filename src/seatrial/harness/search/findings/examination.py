@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from seatrial.checkers.base import Evidence
-from seatrial.checkers.operations import QUEUED_CHANGES
+from seatrial.checkers.operations import COMPARED_OBJECTS
 from seatrial.checkers.problems import Doubt, DoubtKind, Harm, Problem
 from seatrial.engine.coverage import Coverage
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
@@ -136,7 +136,7 @@ def counted_problems(trial: Trial, summary: RunSummary) -> list[Problem]:
 def doubts_of(summary: RunSummary) -> list[Doubt]:
     """Return why a run is not a pass, except for what a search counts over all its runs: faults and objects."""
     doubts = [doubt for doubt in summary.doubts if doubt.kind is not DoubtKind.FAULT_WITHOUT_EFFECT]
-    doubts = [doubt for doubt in doubts if doubt.subject != QUEUED_CHANGES]
+    doubts = [doubt for doubt in doubts if doubt.subject != COMPARED_OBJECTS]
     # A call that the engine has refused matters only if something else went wrong.
     return [] if all(doubt.identity == (DoubtKind.UNDECIDED, ENGINE) for doubt in doubts) else doubts
 

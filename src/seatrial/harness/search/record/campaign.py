@@ -531,10 +531,7 @@ class Campaign:
         if self.facts.large_values_refused and not self.passed:
             return "the system refused large values, and no other trial ran: use a longer --budget"
         if reads := self._uncompared_reads():
-            remedy = (
-                "raise --budget or --repeat, declare settles_within if changes are answered with 202, "
-                'or set volatile = ["*"] in a read whose answer need not survive'
-            )
+            remedy = 'raise --budget or --repeat, or set volatile = ["*"] in a read whose answer need not survive'
             return f"no answer to {' or '.join(reads)} was compared across a fault: {remedy}"
         if steps := self._refused_steps():
             others = f", and {plural(len(steps) - 1, 'other step')} likewise" if steps[1:] else ""

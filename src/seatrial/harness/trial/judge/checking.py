@@ -22,7 +22,7 @@ from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.multi_register import MultiRegister
 from seatrial.checkers.linear.string_kv import StringKv
 from seatrial.checkers.majority import MajorityServes
-from seatrial.checkers.operations import ComparedDespiteQueue, Operations
+from seatrial.checkers.operations import ComparedObjects, Operations
 from seatrial.checkers.problems import (
     NO_RECOVERY,
     PROCESS_CRASHED,
@@ -211,8 +211,8 @@ def _checkers_of(claims: Claims | None) -> Iterator[ClusterChecker]:
     """Yield the checkers of the observations that only some runs make."""
     if claims is not None and claims.operations is not None:
         yield (operations := Operations(claims.operations))
-        if claims.operations.has_queued_changes:
-            yield ComparedDespiteQueue(operations)
+        if claims.operations.declared and not claims.operations.has_cohort:
+            yield ComparedObjects(operations)
     if claims is not None and claims.majority is not None:
         yield MajorityServes(claims.majority)
 

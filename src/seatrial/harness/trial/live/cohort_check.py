@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import filterfalse, islice
+from itertools import islice
 from typing import Final
 
 from seatrial.checkers.answers.actions import Read
@@ -43,8 +43,6 @@ class CohortCheck:
         recorder: Recorder,
         rng: Rng,
         timeout: float,
-        *,
-        has_virtual_time: bool,
     ) -> None:
         assert workload.watch is not None
         self._watch, self._requests, self._log = workload.watch, workload.requests, workload.log
@@ -54,15 +52,9 @@ class CohortCheck:
         self.cohort = Cohort(self._requests, rng.child("cohort"), workload.objects, workload.sequences)
         new_client = partial(workload.client, endpoints, 0, rng)
         self._sender = partial(CohortSender, self.cohort, self._requests, self._log, new_client, recorder)
-        self._experiments = Experiments(
-            self._planner,
-            rng.child("twins"),
-            timeout,
-            has_script=bool(workload.sequences),
-            has_virtual_time=has_virtual_time,
-        )
+        self._experiments = Experiments(self._planner, rng.child("twins"), timeout, has_script=bool(workload.sequences))
         self._perform = partial(self._watch.perform, sender=ChangeSender(self._log, new_client))
-        self._queue = QueueWait(self._watch, min((read.settles_within for read in self._requests.reads), default=0))
+        self._queue = QueueWait(self._watch, max((read.settles_within for read in self._requests.reads), default=0))
         self._has_script = bool(workload.sequences)  # Its objects are fresh twins already.
         self._has_ended = False
         self._to_confirm: list[FaultRepetition] = []
@@ -205,9 +197,7 @@ class CohortCheck:
 
     async def _read_changed(self) -> None:
         """Check the objects before the fault, which could repair a replica, or do damage that seems normal."""
-        unread = [key for key in self.cohort.keys if key in self._queue.unchecked or self._planner.is_unread(key)]
-        self._queue.unchecked.clear()
-        await self._check(unread)
+        await self._check(list(filter(self._planner.is_unread, self.cohort.keys)))
         if expiring := self._planner.keys_awaiting_twins():  # They may have been loading when they were last read.
             await self._perform([Read(SurveyKind.BASELINE, expiring)])
         if watch_s := self._watch_s:
@@ -273,18 +263,9 @@ class CohortCheck:
             await self._watch.take_baseline(self.cohort.keys)
         elif requests.withholds_keyless:
             requests.retire_keys()
-            await self._watch.take_baseline(self._keys_after_keyless_changes())
+            await self._watch.take_baseline(requests.keys[-OLD_KEYS:])
         else:
             await self._watch.take_baseline(self.cohort.keys)
-
-    def _keys_after_keyless_changes(self) -> list[str]:
-        """Return the newest keys. The load may have left those in a queue, so older objects then join them."""
-        keys = self._requests.keys
-        older, newest = keys[:-OLD_KEYS], keys[-OLD_KEYS:]
-        if not any(map(self._planner.is_awaiting_queue, newest)):
-            return newest
-        existing = filterfalse(self._planner.is_missing, reversed(older))
-        return [*islice(existing, OLD_KEYS), *newest]
 
     async def _read_with_load(self, old_keys: int) -> None:
         """Retire the load's keys. Read the cohort, and samples of the keys since the last check and of the others."""

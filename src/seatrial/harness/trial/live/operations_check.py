@@ -72,9 +72,9 @@ class OperationsCheck:
         self._workload = next((one for one in workloads if isinstance(one, OperationsWorkload)), None)
         self._cohort: CohortCheck | None = None
         if self._workload and self._workload.watch:
-            self._cohort = CohortCheck(
-                self._workload, endpoints, collected.recorder, rng, timeout, has_virtual_time=cluster.has_engine
-            )
+            requests = self._workload.requests
+            requests.nodes = [node for node in requests.nodes if node not in cluster.driver.witnesses]
+            self._cohort = CohortCheck(self._workload, endpoints, collected.recorder, rng, timeout)
             if cluster.driver.serves == "leader":
                 self._workload.watch.find_leader = self._leader_of_all_keys
         self._has_own_deadline = False
@@ -99,8 +99,7 @@ class OperationsCheck:
     @property
     def is_awaiting_request(self) -> bool:
         """Whether it does something for which the trial's time does not count."""
-        watch = self._workload.watch if self._workload else None
-        return self._has_own_deadline or (watch is not None and watch.planner.is_watching_queue_twins())
+        return self._has_own_deadline
 
     def on_fault(self, event: FaultEvent) -> None:
         self._unanswered |= (event.evidence or {}).get(UNANSWERED, {})
