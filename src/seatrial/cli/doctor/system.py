@@ -69,6 +69,7 @@ from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.checklist.opening import planned_items
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.present.summary import item_lines
+from seatrial.harness.trial.judge.conditions import NODES_TOOK_PART
 from seatrial.harness.trial.judge.participation import HOW_TO_JOIN
 from seatrial.harness.trial.live.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of
 from seatrial.harness.trial.live.probes import Probes
@@ -359,7 +360,8 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
     is_silent = any(omission.kind is OmissionKind.TRAFFIC for omission in summary.not_tested)
     if is_silent:
         report.add("note", "no traffic between the nodes was seen, so network faults will have no effect")
-    if summary.validity == "VALID":
+    is_cleared = not summary.problems and all(doubt.subject == NODES_TOOK_PART for doubt in summary.doubts)
+    if is_cleared:  # `joining_problem` has seen any such node take part.
         report.add("trial", f"{name} is VALID ({summary.acknowledged:,} acknowledged operations)")
         return []
     is_stale = any(anomaly.name in STALE_READS for checker in summary.checkers for anomaly in checker.anomalies)

@@ -14,7 +14,8 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.report.synopsis import synopsis
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.trial.judge.conditions import Claims
+from seatrial.harness.trial.judge.conditions import NODES_TOOK_PART, Claims
+from seatrial.harness.trial.judge.participation import Participation, Signs
 from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord
 from seatrial.harness.trial.judge.verdict import decided, with_system
@@ -108,6 +109,16 @@ def test_each_doubt_has_its_kind_and_an_omission_survives_them():
     assert [doubt.kind for doubt in result.doubts] == [DoubtKind.INCOMPLETE, DoubtKind.FAULT_WITHOUT_EFFECT]
     assert [omission.text[:19] for omission in result.not_tested] == ["not tested: a pause"]
     assert [doubt.text for doubt in Result.of([], History()).doubts] == ["no checker examined anything"]
+
+
+@pytest.mark.parametrize(
+    ("second", "subjects"),
+    [(Signs(), [NODES_TOOK_PART]), (Signs(has_served=True), []), (Signs(expects_writes=False), [])],
+)
+def test_a_run_in_which_a_node_never_joined_is_no_pass(second, subjects):
+    claims = Claims(participation=Participation(nodes={1: Signs(has_served=True), 2: second}))
+    result = judge(RunRecord(EVIDENCE, [], Observations(claims=claims)), Checks())
+    assert [doubt.subject for doubt in result.doubts] == subjects
 
 
 def faults(*spans):

@@ -32,7 +32,7 @@ from seatrial.harness.trial.judge.fault_effects import (
     unmet_parts,
 )
 from seatrial.harness.trial.judge.idleness import Idleness
-from seatrial.harness.trial.judge.participation import Participation
+from seatrial.harness.trial.judge.participation import Part, Participation, describe_outsiders
 from seatrial.harness.trial.judge.played_rounds import lack_of_rounds, omissions_of_rounds
 from seatrial.harness.trial.judge.progress import ReplicaProgress
 from seatrial.harness.trial.judge.recovery import LONGER_WAIT, Recovery, next_steps
@@ -42,6 +42,7 @@ from seatrial.text.wording import node_names, plural
 
 ASSUMPTIONS: Final = "assumptions"
 NOTHING_ACKNOWLEDGED: Final = "nothing-acknowledged"
+NODES_TOOK_PART: Final = "nodes-took-part"  # Another run may clear such a node, so a search decides it over all runs.
 # With this many kinds of faults, as with `--faults all`, the user has not chosen them for this system.
 MANY_KINDS: Final = 12
 # At a high rate, one turn of the event loop can take almost this long. The harness is then busy, not stalled.
@@ -131,6 +132,15 @@ def network_was_covered(claims: Claims, evidence: Evidence) -> Iterator[str]:
     """Network faults reached all traffic between the nodes."""
     for bypass in claims.bypasses:
         yield f"network faults did not reach all traffic: {bypass}"
+
+
+def nodes_took_part(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """No node stayed outside the cluster, so that a single server does not pass for a replicated one."""
+    seen = claims.participation
+    if seen is None or seen.is_cut_short:
+        return
+    if outsiders := [node for node, part in seen.parts().items() if part is Part.OUTSIDER]:
+        yield describe_outsiders(outsiders)
 
 
 def system_recovered(claims: Claims, evidence: Evidence) -> Iterator[str]:
@@ -267,6 +277,7 @@ RULES: Final[Mapping[Rule, DoubtKind]] = {
     faults_took_effect: DoubtKind.FAULT_WITHOUT_EFFECT,
     plan_was_followed: DoubtKind.FAULT_WITHOUT_EFFECT,
     network_was_covered: DoubtKind.CONDITION,
+    nodes_took_part: DoubtKind.CONDITION,
     system_recovered: DoubtKind.CONDITION,
     writes_were_applied: DoubtKind.CONDITION,
     checkers_could_fail: DoubtKind.CONDITION,

@@ -1,8 +1,8 @@
 """Finds the nodes that took no part in their cluster, so that a single server does not pass for a replicated one.
 
 A node has joined if it serves clients, stores their keys, or reports their writes in its status. Traffic never
-shows that, because a refused request to join is traffic too. Every other node is listed as not tested. It also
-withholds VALID from a search, unless the system says that the node gets no writes.
+shows that, because a refused request to join is traffic too. Every other node is listed as not tested. An outsider
+withholds VALID from its run, and a node that no trial has cleared from a search, unless it is meant to get no writes.
 """
 
 from __future__ import annotations
