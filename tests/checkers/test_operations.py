@@ -6,7 +6,6 @@ from tests.harness.trial.judge.records import fault, history
 
 from seatrial.checkers.answers.log import (
     Change,
-    Controlled,
     Declaration,
     Failure,
     Faulted,
@@ -18,7 +17,6 @@ from seatrial.checkers.answers.log import (
     Survey,
     Surveyed,
     SurveyKind,
-    Twinned,
     TwinsEnded,
 )
 from seatrial.checkers.answers.surveys import ATTEMPTS
@@ -68,7 +66,7 @@ def survey(*values, at=100, lasting=PATIENCE, unused=(None, None), purpose=Surve
 
 
 def confirmed(*values, **how):
-    return [*survey(*values, **how), *survey(*values, at=200, **how), Controlled(("n2",))]
+    return [*survey(*values, **how), *survey(*values, at=200, **how), TwinsEnded(True, ("n2",))]
 
 
 def checker_of(log, first=(OLD, OLD), survives=("kill",), declared=DECLARED, policy=POLICY, **fields):
@@ -107,7 +105,7 @@ def test_a_lasting_mismatch_is_an_anomaly(log, anomaly):
         (survey(OLD, NEW, lasting=PATIENCE - 1), "not decided: get n2: size differs (1 and 2)"),
         (survey(OLD, NEW)[:-1], "not decided"),
         (survey(NEW, NEW), "not decided"),
-        ([*survey(NEW, NEW), Controlled(("n2",))], "not decided"),
+        ([*survey(NEW, NEW), TwinsEnded(True, ("n2",))], "not decided"),
         ([*survey(NEW, NEW)[:-1], Change("compact", "n3"), *survey(NEW, NEW, at=200)], "not decided"),
         (survey(OLD, REFUSED, unused=(None, REFUSED)), "get where node 2 gave no answer"),
         (survey(OLD, Failure.TIMED_OUT), "get where node 2 gave no answer"),
@@ -125,7 +123,7 @@ def test_what_is_neither_wrong_nor_established_is_named(log, omission):
 
 @pytest.mark.parametrize("before", [survey(OLD, NEW)[:-1], survey(NEW, NEW), []])
 def test_a_mismatch_that_disappears_leaves_nothing_open(before):
-    anomalies, omissions = judged([*before, *survey(OLD, OLD, at=200), Controlled(("n2",))])
+    anomalies, omissions = judged([*before, *survey(OLD, OLD, at=200), TwinsEnded(True, ("n2",))])
     assert not anomalies
     assert all("left out" in line for line in omissions.splitlines())
 
@@ -334,11 +332,6 @@ def test_a_run_in_which_a_read_has_always_failed_is_no_pass():
     failures = [reading("n1", 110, [BROKEN, BROKEN], "list")] * ATTEMPTS
     checker = ComparedObjects(checker_of([*survey(OLD, OLD)[:-1], *failures, Surveyed()], declared=WITH_LIST))
     assert "nodes 1, 2 failed at every request of list" in checker.check(Evidence(history=History())).reason
-
-
-def test_the_stored_twins_of_a_queue_are_ordinary_objects():
-    twins = [Twinned("n3", "n2", is_for_queue=True), Change("put", "n3"), TwinsEnded(True, is_for_queue=True)]
-    assert judged([*survey(OLD, OLD), *twins]) == judged(survey(OLD, OLD))
 
 
 def test_the_node_that_serves_an_object_may_change():

@@ -14,14 +14,10 @@ from seatrial.checkers.answers import account
 from seatrial.checkers.answers.anomalies import anomalies_of
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.log import (
-    Controlled,
     Declaration,
     Entry,
     Repetition,
     RunSettings,
-    StoredEntry,
-    Twinned,
-    TwinsEnded,
 )
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
@@ -74,7 +70,7 @@ class OperationsRecord:
     """
 
     declared: Sequence[Declaration] = ()
-    log: Sequence[StoredEntry] = ()
+    log: Sequence[Entry] = ()
     origin_ns: int = 0
     has_cohort: bool = False
     is_alone: bool = False
@@ -92,25 +88,6 @@ class OperationsRecord:
     ignored: Sequence[str] = ()
 
 
-def _upgraded(record: OperationsRecord) -> tuple[RunSettings, list[Entry]]:
-    """Return the settings and the log of a record from any release, in today's form.
-
-    The record is a format of its own, which both a run's observations and its file of answers hold.
-    The policies `learned`, `named` and `declared` compared less, and release 0.7 stored none. Such a run did not repeat
-    its readings or make twins for every difference that counts today, so the judge must not take those for harmless.
-    Twins that were made to time a queue count as ordinary objects.
-    """
-    settings = RunSettings(
-        declared={one.name: one for one in record.declared},
-        has_cohort=record.has_cohort,
-        is_alone=record.is_alone,
-        may_lack_evidence=record.policy != POLICY,
-    )
-    entries = (one for one in record.log if not (isinstance(one, Twinned | TwinsEnded) and one.is_for_queue))
-    log = [TwinsEnded(is_complete=True, keys=one.keys) if isinstance(one, Controlled) else one for one in entries]
-    return settings, log
-
-
 @dataclass(frozen=True)
 class Operations:
     """Reports requests that never end, replicas that answer differently, and answers that change in a fault."""
@@ -120,7 +97,14 @@ class Operations:
 
     @cached_property
     def comparison(self) -> Comparison:
-        return Comparison(*_upgraded(self.record))
+        record = self.record
+        settings = RunSettings(
+            declared={one.name: one for one in record.declared},
+            has_cohort=record.has_cohort,
+            is_alone=record.is_alone,
+            may_lack_evidence=record.policy != POLICY,
+        )
+        return Comparison(settings, list(record.log))
 
     def checks(self, evidence: Evidence) -> list[Check]:
         may_ignore = account.may_all_be_ignored(self.comparison, REPLICATION.anomalies)

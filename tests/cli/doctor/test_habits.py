@@ -78,5 +78,5 @@ def test_a_difference_after_each_restart_is_one_line_and_no_failed_item(tmp_path
     store = STORE.replace("time.time_ns()", "os.getpid()").replace("created + 3", "created")
     result = examine(store, tmp_path, capsys, monkeypatch)
     assert any(text.endswith('ignore = ["served_at"]') for text in result["add"])
-    assert (result["ready"], "check" in result) == (True, False)
-    assert "the checklist was not run" in result["note"][-1]
+    assert (result["ready"], "check" in result) == (False, False)
+    assert "the checklist was not run" in result["problem"][0]

@@ -215,12 +215,6 @@ class Surveyed(_Entry, frozen=True):
     """The end of a survey. One that lacks this entry was cut short."""
 
 
-class Controlled(_Entry, frozen=True):
-    """An entry that only stored logs have, in place of a `TwinsEnded` with these keys."""
-
-    keys: tuple[str, ...]
-
-
 class Responded(_Entry, frozen=True):
     """The end of a change of a cohort's object. It `is_concurrent` if it overlapped another of the same object."""
 
@@ -245,8 +239,7 @@ class TwinPurpose(Enum):
 class Twinned(_Entry, frozen=True):
     """A new key that is about to get the changes of another, apart from those with the indexes in `omitted`.
 
-    If the original `is_reference`, the twin gets only the changes before that object was first read. Only stored
-    logs have twins for which `is_for_queue` is set.
+    If the original `is_reference`, the twin gets only the changes before that object was first read.
     """
 
     key: str
@@ -255,7 +248,6 @@ class Twinned(_Entry, frozen=True):
     is_reference: bool = field(default=False, name="is_of_witness")
     is_for_expiry: bool = False
     is_for_recurrence: bool = False
-    is_for_queue: bool = False
 
     @classmethod
     def of(cls, key: str, original: str, purpose: TwinPurpose) -> Twinned:
@@ -288,7 +280,6 @@ class TwinsEnded(_Entry, frozen=True):
     is_for_expiry: bool = False
     is_for_recurrence: bool = False
     postponed: tuple[tuple[Question, Signature], ...] = ()
-    is_for_queue: bool = False
 
     @classmethod
     def of(cls, purpose: TwinPurpose) -> TwinsEnded:
@@ -311,7 +302,6 @@ def _purpose_of(entry: Twinned | TwinsEnded) -> TwinPurpose:
 
 TwinEntry: TypeAlias = Responded | Twinned | TwinsRead | Retried | TwinsEnded
 Entry: TypeAlias = Change | Sent | Faulted | Peak | Survey | Reading | Surveyed | TwinEntry
-StoredEntry: TypeAlias = Entry | Controlled
 
 
 class Repetition(Struct, frozen=True, kw_only=True):

@@ -6,9 +6,10 @@ from contextlib import suppress
 import pytest
 from tests.harness.trial.live.carts import Store, counts_loads, trial_of
 
+from seatrial.checkers.answers.log import TwinsEnded
 from seatrial.checkers.problems import Signature
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.seen_damage import AnswersFile, seen_damage
+from seatrial.harness.trial.judge.seen_damage import AnswersFile, operations_in, seen_damage
 from seatrial.harness.trial.live.operations_check import OperationsCheck
 from seatrial.harness.trial.runners.repeat import Job, abandoned
 from seatrial.history import MalformedRecord
@@ -49,6 +50,13 @@ def test_a_difference_is_stored_before_the_wait_that_would_confirm_it(tmp_path):
     run.answers.write_bytes(run.answers.read_bytes() + b"\n")
     with pytest.raises(MalformedRecord, match=r"answers\.jsonl"):
         seen_damage(run)
+
+
+def test_the_entries_that_only_stored_logs_have_are_converted(tmp_path):
+    run = RunDirectory(tmp_path)
+    for_queue = '{"type": "twinned", "key": "n3", "original": "n2", "is_for_queue": true}'
+    run.answers.write_text(f'{{}}\n{for_queue}\n{{"type": "controlled", "keys": ["n2"]}}\n')
+    assert [*operations_in(run).log] == [TwinsEnded(is_complete=True, keys=("n2",))]
 
 
 @pytest.mark.parametrize(("is_confirmed", "validity"), [(False, "UNKNOWN"), (True, "INVALID")])

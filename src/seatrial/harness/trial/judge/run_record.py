@@ -30,6 +30,7 @@ from seatrial.history import MalformedRecord
 from seatrial.text.surrogates import decode_json, encode_json
 
 FORMAT: Final = 2
+MALFORMED: Final = (ValueError, TypeError, LookupError, AttributeError, RecursionError, msgspec.ValidationError)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,9 +130,14 @@ class Observations:
         if not run.observations.exists():
             return None
         try:
-            return msgspec.convert(_upgraded(json.loads(run.observations.read_bytes()), run), cls, str_keys=True)
-        except (ValueError, TypeError, LookupError, AttributeError, RecursionError, msgspec.ValidationError) as error:
+            return cls.of_stored(json.loads(run.observations.read_bytes()), run)
+        except MALFORMED as error:
             raise MalformedRecord(f"{run.observations}: {error}") from error
+
+    @classmethod
+    def of_stored(cls, stored: dict[str, Any], run: RunDirectory) -> Observations:
+        """Convert the JSON object of any format. Raises one of `MALFORMED`."""
+        return msgspec.convert(_upgraded(stored, run), cls, str_keys=True)
 
 
 def _upgraded(stored: dict[str, Any], run: RunDirectory) -> dict[str, Any]:
@@ -145,6 +151,11 @@ def _upgraded(stored: dict[str, Any], run: RunDirectory) -> dict[str, Any]:
     # Release 0.10 added an element to each row, for the signature of release 0.9.
     environment = stored.get("environment", {})
     environment["waiters"] = [row[: len(Waiters._fields)] for row in environment.get("waiters", ())]
+    if operations := (stored.get("claims") or {}).get("operations"):
+        # Twins that timed a queue count as ordinary objects. Release 0.7 ended an experiment with `controlled`.
+        entries = (entry for entry in operations.get("log", ()) if not entry.get("is_for_queue"))
+        ended = {"type": "twinsended", "is_complete": True}
+        operations["log"] = [entry | ended if entry["type"] == "controlled" else entry for entry in entries]
     # Before edition 0.9, an undeclared `majority_serves` was inferred. Only the verdict shows that it was affirmed.
     majority = (stored.get("claims") or {}).get("majority")
     if majority and majority.get("declared") is None:

@@ -12,12 +12,11 @@ from dataclasses import replace
 import msgspec
 
 from seatrial.checkers.answers.anomalies import summary_of
-from seatrial.checkers.answers.log import StoredEntry
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.operations import Operations, OperationsRecord
 from seatrial.checkers.problems import Signature
 from seatrial.harness.output.rundir import RunDirectory, writing
-from seatrial.harness.trial.judge.run_record import Observations
+from seatrial.harness.trial.judge.run_record import MALFORMED, Observations
 from seatrial.history import History, MalformedRecord
 
 
@@ -53,16 +52,18 @@ def seen_damage(run: RunDirectory, accepted: Collection[Signature] = ()) -> str:
 
 def operations_in(run: RunDirectory) -> OperationsRecord | None:
     """Return the record of a run's declared operations, as far as the run has stored it. Raises MalformedRecord."""
-    if observed := Observations.load(run):
-        return observed.claims.operations if observed.claims else None
-    if not run.holds(run.answers):
-        return None
-    lines = run.answers.read_bytes().split(b"\n")[:-1]  # The run may have been ended in the middle of the last one.
+    observed = Observations.load(run) or _observations_so_far(run)
+    return observed.claims.operations if observed and observed.claims else None
+
+
+def _observations_so_far(run: RunDirectory) -> Observations | None:
+    """Read the file of answers. Raises MalformedRecord."""
+    # The run may have been ended in the middle of the last line.
+    lines = run.answers.read_bytes().split(b"\n")[:-1] if run.holds(run.answers) else []
     if not lines:
         return None
     try:
         header, *entries = map(json.loads, lines)
-        log = msgspec.convert(entries, list[StoredEntry], str_keys=True)
-        return replace(msgspec.convert(header, OperationsRecord, str_keys=True), log=log)
-    except (ValueError, RecursionError, msgspec.ValidationError) as error:
+        return Observations.of_stored({"claims": {"operations": header | {"log": entries}}}, run)
+    except MALFORMED as error:
         raise MalformedRecord(f"{run.answers}: {error}") from error
