@@ -27,13 +27,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(DEADLINE_S
 
 def cases():
     for name, user in USERS.items():
-        marks = [pytest.mark.xfail(reason=user["known_fault"])] if "known_fault" in user else []
-        yield pytest.param(user["script"], id=name, marks=marks)
+        yield pytest.param(user["script"], id=name)
         if "search" in user:
             script = f"seatrial search --env local --repeat 1 --seed 1 --nodes 3 {user['search']}"
             yield pytest.param(script, id=f"{name}-search")
-            if user.get("checklist"):  # `--repeat` and a shorter budget both skip it.
-                yield pytest.param(script.replace("--repeat 1", "--budget 10s"), id=f"{name}-checklist")
+            if user.get("checklist"):  # `--repeat` skips it.
+                yield pytest.param(script.replace("--repeat 1", "--budget 1s"), id=f"{name}-checklist")
 
 
 def run_script(script, **settings):

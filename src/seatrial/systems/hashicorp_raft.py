@@ -21,6 +21,7 @@ class HashicorpRaft(Driver):
     version_command = (program, "--version")
     ports = {"peer": 7000, "forward": 7100, "http": 8000}
     service = Service("http", {"SERVER_URL": "http://{primary}"})
+    default_workloads = ("kv", "set")
     failover_time = 2
     leaders_share_terms = False
     serves = "all"

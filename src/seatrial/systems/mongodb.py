@@ -177,6 +177,7 @@ class MongoDb(Driver):
     rolls_back = True
     restart_after_clock_faults = True  # A primary stops serving its oplog until a skewed deadline has passed.
     connects_to_itself = True  # A member that cannot find itself in the configuration considers itself removed.
+    default_workloads = ("kv", "set")
     maintenance = ("fsync",)
     members = 3  # the size of the replica set, which `start` updates
     tunables = {"replBatchLimitOperations": (None, 5)}

@@ -108,6 +108,7 @@ class Nats(Driver):
     service = Service("client", {"NATS_URL": "nats://{primary}"})
     links = "per_destination"  # the servers discover each other, so each has a single address
     clients = {"kv": Registers, "stream": Stream, "queue": Queue, "operations": StreamChanges}
+    default_workloads = ("kv", "set")
     search_workloads = ("stream", "queue")
     survives_disk_loss = True
     failover_time = 8

@@ -52,6 +52,7 @@ class Openraft(Driver):
     serves = "leader"
     failover_time = 2
     leaders_share_terms = True  # openraft orders its leaders by their term and their node id.
+    default_workloads = ("kv", "set")
     clients = {"kv": Registers}
     message_format = MessageFormat("http")
     maintenance = ("snapshot",)

@@ -50,6 +50,7 @@ class Dict(Driver):
     failover_time = 2
     leaders_share_terms = False
     links = "per_destination"
+    default_workloads = ("kv", "set")
     clients = {"kv": Registers}
     maintenance = ("compact",)
     tunables = {"logCompactionMinEntries": (None, 100, 1000), "appendEntriesBatchSizeBytes": (None, 1024)}

@@ -126,6 +126,7 @@ class Redis(Driver):
     failover_time = 2
     links = "per_destination"
     clients = {"kv": Registers, "txn": Lists, "queue": Queue, "stream": Stream, "operations": DataOperations}
+    default_workloads = ("kv", "set")
     search_workloads = ("txn", "queue", "stream")
     tunables = {
         "repl_backlog_size": (None, "16kb"),

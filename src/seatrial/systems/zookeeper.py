@@ -101,6 +101,7 @@ class ZooKeeper(Driver):
     leaders_share_terms = False
     client_ports = ("client",)
     clients = {"kv": Registers, "operations": Trees}
+    default_workloads = ("kv", "set")
     survives_disk_loss = True
     start_timeout = 60
     explore_options = {"snapCount": 20, "preAllocSize": 64}  # The size is in kB.

@@ -173,11 +173,13 @@ def test_a_client_records_the_node_that_served_one_operation():
         async def read(self, key):
             if key != "unknown":
                 self.served_by = int(key)
+            if key == "1":
+                raise TimeoutError
 
     async def run():
-        session = Session(Routing, [Endpoint(id=1), Endpoint(id=2)], Rng(1))
+        session, keys = Session(Routing, [Endpoint(id=1), Endpoint(id=2)], Rng(1)), ("2", "unknown", "1")
         try:
-            assert [(await session.perform(Request(f="read", key=key))).node for key in ("2", "unknown")] == [2, None]
+            assert [(await session.perform(Request(f="read", key=key))).node for key in keys] == [2, None, 1]
             with pytest.raises(BadExtension, match="served_by must be a node's id, not 3"):
                 await session.perform(Request(f="read", key="3"))
         finally:

@@ -22,7 +22,7 @@ from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import Repeats
 from seatrial.harness.trial.settings.model import Trial
 
-BASE = Trial(environment="exact", workloads=("kv",), faults=("kill", "pause"))
+BASE = Trial(environment="exact", workloads=("kv",), faults=("kill", "pause"), deletions="never")
 PAUSES, WITH_KILL = planned(["pause", "pause"]), planned(["pause", "kill"])
 
 

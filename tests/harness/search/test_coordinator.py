@@ -24,6 +24,7 @@ KILLED = Finished(RunSummary.not_run("status -9"), lost=Lost("status -9", has_di
         (doubting(DoubtKind.UNDECIDED, "killed from outside", "processes"), 1, 2, "VALID"),
         (doubting(DoubtKind.HOST, "the host stood still"), 1, 2, "VALID"),
         (doubting(DoubtKind.INCOMPLETE, "the replicas did not converge"), 1, 1, "UNKNOWN"),
+        (Finished(RunSummary.not_run("node 2 exited with status 1")), 1, 1, "UNKNOWN"),
         (Finished(RunSummary.not_run("too long"), lost=Lost("too long")), 1, 1, "UNKNOWN"),
     ],
 )

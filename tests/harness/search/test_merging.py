@@ -4,6 +4,7 @@ import json
 import shutil
 
 import pytest
+from msgspec import structs
 from tests.harness.search.simulated import SimulatedPool, accepted_loss, begun, loses_after_kill, search_in
 
 from seatrial.cli.parser import run_arguments
@@ -69,3 +70,13 @@ def test_equal_trials_count_once_and_the_result_resumes_with_new_seeds(merged, t
     pool = SimulatedPool()
     assert search_in(tmp_path / "next", pool, runs=1, resume=tmp_path / "all").trials == 4
     assert [job.seed for job in pool.started] == [3]
+
+
+@pytest.mark.parametrize(("line", "status"), [("", 0), ("majority_serves = false", 64)])
+def test_two_files_with_one_name_are_different_systems_unless_they_are_copies(line, status, merged, tmp_path):
+    for name, last_line in (("a", ""), ("b", line)):
+        (file := tmp_path / f"{name}.toml").write_text(f'name = "store"\ncommand = ["true"]\n{last_line}')
+        pool = SimulatedPool()
+        pool.base = structs.replace(pool.base, system=str(file))
+        search_in(tmp_path / name, pool, runs=1)
+    assert merged("a", "b")[0] == status

@@ -20,19 +20,24 @@ operations.describe = { path = "/{key}" }
 """
 
 
-def pool_of(tmp_path, workloads, **options):
+def pool_of(tmp_path, workloads, system=None, **options):
     (file := tmp_path / "s.toml").write_text(SYSTEM)
     pool = SimulatedPool(width=3, **options)
-    pool.base = structs.replace(pool.base, system=str(file), workloads=workloads, environment="local")
+    pool.base = structs.replace(
+        pool.base, system=system or str(file), workloads=workloads, environment="local", deletions=None
+    )
     return pool
 
 
 @pytest.mark.parametrize(("crashes", "probes", "deletions"), [(False, 1, "if-supported"), (True, 2, "never")])
-def test_a_deletion_is_probed_once_for_all_workers(crashes, probes, deletions, tmp_path):
+@pytest.mark.parametrize("system", [None, "own"], ids=["file", "named"])
+def test_a_deletion_is_probed_once_for_all_workers(system, crashes, probes, deletions, tmp_path):
     def rule(trial, kinds):
         return [Signature("process-crashed")] * (crashes and trial.deletions == "always")
 
-    result = search_in(tmp_path / "out", pool_of(tmp_path, ("kv",), rule=rule), budget_s=10, fixed=["workloads"])
+    result = search_in(
+        tmp_path / "out", pool_of(tmp_path, ("kv",), system, rule=rule), budget_s=10, fixed=["workloads"]
+    )
     runs = ran_in(tmp_path / "out")
     assert [ran.purpose == Probe() for ran in runs] == [True] * probes + [False] * (len(runs) - probes)
     assert {ran.trial.deletions for ran in runs if isinstance(ran.purpose, Item)} == {deletions}

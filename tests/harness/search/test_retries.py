@@ -6,6 +6,7 @@ import pytest
 from msgspec import UNSET, structs
 from tests.harness.search.simulated import BASE, SimulatedPool, loses_after_kill, ran_in, search_in, sound
 
+from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Signature
 from seatrial.harness.search.findings.stored_findings import encode_findings, load_findings
 from seatrial.harness.search.merging import journals_to_merge, merge
@@ -58,6 +59,16 @@ def test_an_entry_gets_the_holds_with_which_its_rate_was_measured(lacks_outcomes
     assert [one.answer for one in result.verified] == ["fixed"] * (not lacks_outcomes)
 
 
+@pytest.mark.parametrize(("acknowledged", "validity"), [(50, "VALID"), (0, "UNKNOWN")])
+def test_an_entry_whose_runs_test_too_little_prevents_valid(acknowledged, validity, entry, tmp_path):
+    reproduction = structs.replace(entry.reproduction, established={CountKind.ACKNOWLEDGED: {"write": 50}})
+    (file := tmp_path / "one.toml").write_text(encode_findings([structs.replace(entry, reproduction=reproduction)]))
+    counts = (Count(CountKind.ACKNOWLEDGED, "write", acknowledged),)
+    pool = SimulatedPool(spoils=lambda job, run: replace(run, summary=structs.replace(run.summary, established=counts)))
+    result = search_in(tmp_path / "later", pool, runs=1, findings=file)
+    assert (result.validity, "tested too little" in result.reason) == (validity, not acknowledged)
+
+
 def test_a_busy_host_gives_a_retry_under_the_engine_as_many_runs_as_an_idle_one(entry, tmp_path):
     assert retried(entry, sound, tmp_path / "busy", seconds=50).verified[0].answer == "fixed"
 
@@ -96,7 +107,7 @@ def test_a_script_that_fails_under_another_signature_is_a_new_finding_and_no_fix
     result = retried(structs.replace(entry, accepted=accepted), rule, tmp_path / "later")
     (finding,), (verified,) = result.findings, result.verified
     assert (result.validity, result.accepted, finding.anomaly, finding.is_new) == ("INVALID", [], renamed.anomaly, True)
-    assert verified.answer != "fixed" and renamed.anomaly in verified.doubt
+    assert verified.answer != "fixed" and renamed.anomaly in verified.doubt and not result.no_longer_seen
     assert f"the stored finding '{entry.title}'" in " ".join(format_summary("store", result).split())
 
 

@@ -14,7 +14,6 @@ from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.merging import journals_to_merge, merge
-from seatrial.harness.search.present.gaps import warnings_of
 from seatrial.harness.search.work.purposes import Comparison, Drawn, DrawnRounds, Study
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.shrinking.fewer_rounds import has_rounds
@@ -98,20 +97,15 @@ def test_a_finding_of_rounds_is_shrunk_to_its_rounds_and_writes_and_retried(tmp_
 
 
 @pytest.mark.parametrize("hangs", [False, True])
-def test_an_unfinished_trial_of_rounds_is_listed_and_does_not_prevent_valid(hangs, tmp_path):
+def test_a_trial_of_rounds_without_a_verdict_prevents_valid(hangs, tmp_path):
     def spoils(job, run):
         return Finished(RunSummary.not_run("no start")) if has_rounds(job.trial) else run
 
     pool = PoolWithRounds(spoils=spoils, hangs=lambda job: hangs and has_rounds(job.trial))
     pool.rounds_taken = 0
-    result = search_in(tmp_path / "a", pool, budget_s=9, limit_s=60)
-    assert result.validity == "VALID"
-    assert ("search ended before" if hangs else "without a verdict (no start)") in about_rounds(result)[-1]
-    warnings = [text for text in warnings_of(result) if "seemed to hang" in text]
-    assert len(warnings) == hangs
-    for warning in warnings:
-        (stored,) = (tmp_path / "a").glob("unfinished-*/trial.toml")
-        assert warning.endswith(f"seatrial run {stored}") and 'kind = "rounds"' in stored.read_text()
+    result = search_in(tmp_path / "a", pool, runs=3, limit_s=60)
+    (group,) = result.unknown
+    assert result.validity == "UNKNOWN" and ("still running" if hangs else "no start") in group.message
 
 
 def test_rounds_do_not_make_up_for_a_fault_that_no_other_trial_had(tmp_path):

@@ -190,6 +190,7 @@ class Driver:
     # Whether a declared or maintenance operation of a healthy cluster may outlast the convergence timeout.
     allows_slow_operations: bool = False
     stops_promptly: bool = True  # False if a node of a healthy cluster may need over 30 s to exit after SIGTERM
+    write_quota: int | None = None  # the number of writes after which a new cluster may rightly refuse further ones
     supports_deletion: bool | None = None  # whether `kv` deletes keys; with None, a search tries it on a spare cluster
     # True if each node of a new cluster should start only when the one before it is ready and knows a leader.
     starts_in_order: bool = False

@@ -29,6 +29,7 @@ from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.packages.package_managers import pip_command
 from seatrial.harness.operations.etcd.operations import TIMEOUTS, EtcdOperations
+from seatrial.harness.workloads.list_append import EtcdLists
 from seatrial.inputs.python_packages import install_command
 from seatrial.inputs.suggestions import unknown_name_message
 
@@ -75,7 +76,7 @@ class EtcdDriver(Driver):
     leaders_share_terms = False
     default_workloads = ("kv", "set", "kv-txn")
     search_workloads = ("watch", "txn")
-    clients: Mapping[str, type] = {"operations": EtcdOperations}
+    clients: Mapping[str, type] = {"operations": EtcdOperations, "txn": EtcdLists}
     maintenance = ("defragment", "compact")
     tunables: Mapping[str, Sequence[object]] = {
         "snapshot_count": (None, 20, 500),

@@ -43,6 +43,7 @@ KEYS: Final = (
     "survives_on_all_nodes",
     "threads_die_at_eof",
     "witnesses",
+    "write_quota",
 )
 OPERATION_KEYS: Final = (
     "atomic",

@@ -217,6 +217,9 @@ class SystemFile(Table, frozen=True):
     majority_serves: Flag = True
     stops_promptly: Flag = True
     supports_deletion: Annotated[bool | None, Meta(description="true or false")] = None
+    write_quota: Annotated[Annotated[int, Meta(ge=1)] | None, Meta(description="a number of writes, such as 4096")] = (
+        None
+    )
     allows_downgrade: Flag = False
     connects_to_itself: Flag = False
     restart_needs_all_nodes: Flag = False

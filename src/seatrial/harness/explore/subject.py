@@ -65,7 +65,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
         """Return the chosen workload, or else `kv` if the system has it, or else the first default of a trial."""
         if self.workload is not None or self.program is not None:
             return self.workload or "command"
-        defaults = default_workloads(self.system, self.driver(), has_client=self.client is not None)
+        defaults = default_workloads(self.driver(), has_client=self.client is not None)
         return "kv" if self.client or "kv" in (*defaults, *self.driver().clients) else defaults[0]
 
     def uses_registers(self) -> bool:

@@ -164,7 +164,7 @@ class Agenda:
         return self._cohort(Phase.OPENING, decides=True)
 
     def _cohort_with_replicas(self) -> Task | None:
-        """Like the checklist, it needs a budget that allows for more than one trial."""
+        """It belongs to the opening, so a search without the checklist has none."""
         has_checklist = any(not item.obstacle for item in self._state.campaign.checklist.items)
         is_due = has_checklist and self._state.space.base.nodes not in self._cohort_sizes
         return self._cohort(Phase.OPENING) if is_due and self._accounts.left_in_all_s > 0 else None

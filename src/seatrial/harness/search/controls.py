@@ -149,15 +149,8 @@ class Controls:
         """Repeat a trial once, if the host may have cost it its verdict. A doubt about the system is not retried."""
         if task.latest_stand_in(Control.AGAIN) or not counts_as_trial(task.purpose, run.summary):
             return
-        if self._is_spoiled(task.trial, run):
+        if _is_spoiled(run):
             yield Variant([task.trial])
-
-    def _is_spoiled(self, trial: Trial, run: Finished) -> bool:
-        if run.lost is not None:
-            return run.lost.has_died
-        if not run.summary.was_checked:  # A system may be unable to start with an unusual number of nodes.
-            return trial.nodes == self._state.space.base.nodes or self._state.campaign.facts.checked[trial.nodes] > 0
-        return any(doubt.kind is DoubtKind.HOST or doubt.subject in (HOST, PROCESSES) for doubt in run.summary.doubts)
 
     def with_full_wait(self, task: Task, run: Finished) -> Iterator[Variant]:
         """Repeat a run that ended early at an outage, unless that outage is already a finding."""
@@ -212,6 +205,12 @@ def reason_to_leave_engine(task: Task, run: Finished, replaced_by: Control | Non
         return why_unsuited(run.summary) if replaced_by is Control.ON_REAL_PROCESSES else ""
     real = task.latest_stand_in(Control.ON_REAL_PROCESSES)  # The cluster has not started under the engine.
     return real.doubted.reason if real and run.summary.was_checked else ""
+
+
+def _is_spoiled(run: Finished) -> bool:
+    if run.lost is not None:
+        return run.lost.has_died
+    return any(doubt.kind is DoubtKind.HOST or doubt.subject in (HOST, PROCESSES) for doubt in run.summary.doubts)
 
 
 def _has_passed(run: RunSummary) -> bool:

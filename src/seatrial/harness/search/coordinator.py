@@ -5,6 +5,8 @@ Invariant: a finding is announced only after it is in the journal and in finding
 
 from __future__ import annotations
 
+import hashlib
+import os
 import uuid
 from collections.abc import Callable
 from contextlib import closing
@@ -17,11 +19,7 @@ from msgspec import structs
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search import cut_runs
 from seatrial.harness.search.agenda import Agenda
-from seatrial.harness.search.checklist.opening import (
-    planned_items,
-    why_no_checklist,
-    with_evidence,
-)
+from seatrial.harness.search.checklist.opening import planned_items, with_evidence
 from seatrial.harness.search.controls import reason_to_leave_engine
 from seatrial.harness.search.draw.cohorts import may_have_cohorts
 from seatrial.harness.search.draw.trials import Space
@@ -41,7 +39,6 @@ from seatrial.harness.search.work.accounts import Accounts
 from seatrial.harness.search.work.purposes import (
     Comparison,
     Control,
-    DrawnRounds,
     Item,
     Probe,
     RandomTrial,
@@ -52,7 +49,7 @@ from seatrial.harness.search.work.tasks import Phase, Task
 from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit, sufficient_limit_s
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import TRIES, Job, Pool, Repeats, abandoned
-from seatrial.harness.trial.settings.model import Trial
+from seatrial.inputs.plugins import file_of
 
 SAVE_EVERY_S: Final = 10.0
 TICK_S: Final = 1.0
@@ -78,7 +75,7 @@ class Coordinator:
         host_cpu_s: Callable[[], float] = lambda: 0,
         fails_fast: bool = False,
     ) -> None:
-        began = _beginning_of(space, repeats, earlier, limit)
+        began = _beginning_of(space, repeats, earlier)
         self.campaign = Campaign.of(began, earlier.totals)
         self.reports = Reports(self.campaign, began, root, len(earlier.memory.rounds))
         self.accounts = Accounts(
@@ -245,23 +242,15 @@ class Coordinator:
             raise CannotSearch(f"none of the first trials could be completed{remedy}")
 
     def _end_at_limit(self) -> Ended:
-        """Record each unfinished run that prevents VALID as a trial without a verdict, and delete the others.
-
-        VALID does not need a trial of rounds to end, so one that seems to hang only gets a warning.
-        """
+        """Record each unfinished run that prevents VALID as a trial without a verdict, and delete the others."""
         cut = [*self._state.running, *self._agenda.controls.stand_ins]
-        hanging_rounds = []
         for task in filter(cut_runs.is_trial, cut):
             job = self._jobs.get(task) or self._job_of(task)
-            failure = self._unjudged_failure(task, RunDirectory(self._root / job.place / f"seed-{job.seed}"))
-            hang = self._seeming_hang(task)
-            if hang and not failure and isinstance(task.purpose, DrawnRounds):
-                hanging_rounds.append(self._command_to_finish(task.trial))
-            elif reason := failure or hang:
+            run = RunDirectory(self._root / job.place / f"seed-{job.seed}")
+            if reason := self._unjudged_failure(task, run) or self._seeming_hang(task):
                 self.campaign.add(task.trial, abandoned(job, self._root, reason), task.purpose)
         self._remove_unfinished_runs()
-        repeats = sum(isinstance(task.purpose, Comparison) for task in cut)
-        return Ended(cut=len(cut), cut_repeats=repeats, hanging_rounds=hanging_rounds)
+        return Ended(cut=len(cut), cut_repeats=sum(isinstance(task.purpose, Comparison) for task in cut))
 
     def _unjudged_failure(self, task: Task, run: RunDirectory) -> str:
         stored = self.campaign.findings.stored
@@ -273,13 +262,6 @@ class Coordinator:
         if task not in self._jobs:
             return ""
         return cut_runs.seeming_hang(task, self._limit.spent_s - task.began_s, self._longest_s)
-
-    def _command_to_finish(self, trial: Trial) -> str:
-        """Store an unfinished trial, and return the command that runs it."""
-        run = RunDirectory(self._root / f"unfinished-{trial.seed}")
-        run.root.mkdir(exist_ok=True)
-        trial.keep(run.root)
-        return trial.command(run.trial)
 
     def _remove_unfinished_runs(self) -> None:
         for directory in {*self._root.glob("seed-*"), *self._root.glob("retry-*/seed-*")} - self.campaign.directories:
@@ -336,8 +318,16 @@ def _is_awaited_by_follow_up(task: Task) -> bool:
     return is_deciding or isinstance(task.purpose, Study)
 
 
-def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier, limit: TimeLimit) -> Began:
-    obstacle = why_no_checklist(space, repeats, limit.left_s)
+def _digest_of_description(system: str) -> str:
+    """Return a digest of the system's file, or "" if it has none. It is too short to reveal a password in that file."""
+    file = file_of(system) or Path(system)
+    if not file.suffix or not os.path.isfile(file):  # noqa: PTH113 (`Path.is_file` raises for a long command)
+        return ""
+    return hashlib.sha256(b" ".join(file.read_bytes().split())).hexdigest()[:4]
+
+
+def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier) -> Began:
+    obstacle = "" if repeats.runs is None else "--repeat runs only random trials; omit it to run the checklist"
     return Began(
         id=uuid.uuid4().hex,
         driver=space.driver.name,
@@ -345,7 +335,7 @@ def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier, limit: TimeL
         kinds=space.kinds,
         required=space.kinds if "faults" in space.fixed else (),
         why_not_exact=space.why_not_exact,
-        omitted=space.omitted,
+        description=_digest_of_description(space.base.system),
         earlier=[journal.began.id for journal in earlier.journals],
         stored=earlier.stored,
         given=earlier.given,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import shutil
 from collections.abc import Iterator, Sequence
+from itertools import combinations
 from pathlib import Path
 
 import msgspec
@@ -40,7 +41,20 @@ def journals_to_merge(directories: Sequence[Path]) -> list[Journal]:
     systems = sorted({_system_of(journal) for journal in by_id.values()})
     if len(systems) > 1:
         raise BadTrial(f"the searches tested different systems: {'; '.join(systems)}")
-    return latest_of([*by_id.values()])
+    journals = latest_of([*by_id.values()])
+    _require_same_description(journals)
+    return journals
+
+
+def _require_same_description(journals: Sequence[Journal]) -> None:
+    """Two files may give their systems the same name. If a journal has no digest, only the files' names tell."""
+    for first, other in combinations(journals, 2):
+        marks = [journal.began.description for journal in (first, other)]
+        if not all(marks):
+            marks = [Path(journal.began.base.system).name for journal in (first, other)]
+        if marks[0] != marks[1]:
+            names = f"{first.path.parent} and {other.path.parent}"
+            raise BadTrial(f"{names} tested different descriptions of the system; give each search the same file")
 
 
 def _system_of(journal: Journal) -> str:

@@ -77,7 +77,7 @@ class Client:
         nodes: All nodes, for bootstrap lists.
         http: An httpx client. It follows redirects between the nodes.
         session_state: A dict that the connections of one logical client share, for example for a session token.
-        served_by: A method can set this to the id of the node that served its operation, which the history records.
+        served_by: A method can set this to the id of the node that gets its request, which the history records.
     """
 
     reads: ClassVar[Collection[str]] = frozenset({"read"})  # read-only operations, whose errors are `fail`
@@ -154,6 +154,7 @@ class Session:
         except ProgramFailed:
             raise
         except Failed as error:
+            node = self._served_by(connection, node) if begun else node
             is_refusal = begun and not isinstance(error.__cause__, UNANSWERED)
             declined = is_refusal and is_declined(error, connection.exchanges.last, is_definite=True)
             if error.reconnect or not begun:
@@ -163,6 +164,7 @@ class Session:
             text = str(error) or "refused"
             return Completion(type=OpType.FAIL, error=text, node=node, is_refusal=is_refusal, is_declined=declined)
         except Exception as error:
+            node = self._served_by(connection, node) if begun else node
             text = self._describe(error)
             is_refusal = begun and not isinstance(error, UNANSWERED)
             if reads and begun and await self._was_unparsable(error, connection, request):
@@ -175,16 +177,19 @@ class Session:
             return Completion(
                 type=kind, error=text, node=node, is_refusal=is_refusal, is_declined=declined, timed_out=timed_out
             )
-        node = connection.exchanges.redirected_to or node
-        if (served_by := connection.client.served_by) is not None:
-            if served_by not in [endpoint.node for endpoint in self.endpoints]:
-                raise plugins.BadExtension(f"{self.kind.__name__}.served_by must be a node's id, not {served_by!r}")
-            node = served_by
+        node = self._served_by(connection, connection.exchanges.redirected_to or node)
         if request.f == "cas" and answer is False:
             return Completion(type=OpType.FAIL, error=MISMATCH, node=node)
         if self._is_write_at_current_node(request):
             self._refused_writes = 0
         return self.answered(request, answer, node=node, reads=reads)
+
+    def _served_by(self, connection: _Connection, default: int | None) -> int | None:
+        """Return the node that the client names for its last request, even if that got no response."""
+        served_by = connection.client.served_by
+        if served_by not in (None, *(endpoint.node for endpoint in self.endpoints)):
+            raise plugins.BadExtension(f"{self.kind.__name__}.served_by must be a node's id, not {served_by!r}")
+        return default if served_by is None else served_by
 
     def _note_refusal(self, request: Request) -> None:
         """Leave a node that keeps refusing writes. Otherwise all clients could stay at followers that serve reads."""

@@ -56,7 +56,7 @@ class Traffics:
         for name in workloads:
             if name not in known:
                 raise ValueError(unknown_name_message("workload", name, sorted(known)))
-        names = dict.fromkeys(workloads or default_workloads(self._cluster.system, driver))
+        names = dict.fromkeys(workloads or default_workloads(driver))
         if consistency is None and not {"kv", "set"}.isdisjoint(names):
             consistency = register_level_of(driver)
         block = AsyncExitStack()

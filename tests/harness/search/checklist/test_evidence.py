@@ -221,6 +221,29 @@ def test_a_snapshot_that_no_restart_followed_asks_for_another_trial_unless_the_r
     assert (lack(), lack(spared)) == (Lack.RESTART, Lack.SNAPSHOT)
 
 
+UNUSED = {"unused": "no write", "note": "no write"}
+
+
+@pytest.mark.parametrize(
+    ("ending", "cannot_work"),
+    [
+        ({"type": "heal", "bit": True}, False),
+        ({"type": "heal", "bit": True, "evidence": UNUSED}, True),
+        ({"type": "heal", "bit": False}, True),
+        ({"type": "skip", "reason": "the node uses io_uring"}, True),
+        ({"type": "skip", "reason": "the run had no time for it", "out_of_time": True}, False),
+        ({"type": "skip", "evidence": {NOT_TESTED: "a checker may assume a majority"}}, False),
+    ],
+)
+def test_a_disk_fault_that_was_tried_must_have_reached_the_data(ending, cannot_work):
+    def change(events):
+        last = replace(events[1], **ending)
+        return [last] if last.type == "skip" else [events[0], last]
+
+    result = outcome("power-failure", change_faults=change)
+    assert (result.lack is Lack.WORKING_FAULT, "--faults all,-power-failure" in result.detail) == (cannot_work,) * 2
+
+
 def test_a_line_of_every_start_shows_no_snapshot():
     starts = [LogLine(at, "3", "", "serving InstallSnapshot") for at in (0, 20)]
     assert not receipts_in(starts, "", node=3, since_ns=10)

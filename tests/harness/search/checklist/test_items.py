@@ -69,7 +69,38 @@ def test_the_list_takes_nothing_from_the_drawn_trials(tmp_path):
     search_in(tmp_path / "a", with_list, budget_s=10)
     result = search_in(tmp_path / "b", without, budget_s=10, runs=99)
     assert [job.trial for job in with_list.started[9:]] == [job.trial for job in without.started]
-    assert "not tested  the checklist requires" in format_summary("s", result, verbose=True)
+    assert "not tested  --repeat runs only random trials" in format_summary("s", result, verbose=True)
+
+
+@pytest.mark.parametrize(("runs", "ending"), [(None, "; 10 items not tested"), (2, "; without the checklist")])
+def test_only_repeat_omits_the_list_and_the_last_line_says_what_a_pass_covers(runs, ending, tmp_path):
+    result = search_in(tmp_path / "a", pool_of(), budget_s=1, runs=runs)
+    assert result.validity == "VALID" and format_summary("s", result).endswith(ending)
+
+
+@pytest.mark.parametrize(
+    ("lack", "validity"), [(Lack.WORKING_FAULT, "UNKNOWN"), (Lack.WRITES, "UNKNOWN"), (Lack.SNAPSHOT, "VALID")]
+)
+def test_an_untested_item_prevents_valid_if_its_fault_cannot_work_or_writes_stalled(lack, validity, tmp_path):
+    result = search_in(tmp_path / "a", pool_of(shown=ItemEvidence(Needs.UNMET, "the remedy", lack=lack)), budget_s=1)
+    assert (result.validity, result.reason.endswith("the remedy")) == (validity, validity == "UNKNOWN")
+
+
+@pytest.mark.parametrize(("quota", "writes"), [(4096, [1200, 2048]), (100_000, [1200, 12_000])])
+def test_the_writes_for_a_snapshot_stay_within_a_declared_quota(quota, writes, tmp_path):
+    pool = pool_of(shown=ItemEvidence(Needs.UNMET, "none", lack=Lack.SNAPSHOT))
+    pool.driver = type("WithQuota", (Driver,), {"write_quota": quota})()
+    pool.seconds_of = lambda job: 3 if job.place else 30
+    search_in(tmp_path / "a", pool, budget_s=60)
+    waits = [job.trial.plan[0]["until"]["snapshot"] for job in pool.started if job.seed == 8_000_000]
+    assert [wait["writes_max"] for wait in waits] == writes
+
+
+@pytest.mark.parametrize(("anomaly", "names_key"), [("no-recovery", True), ("lost-write", False)])
+def test_a_stall_after_the_writes_for_a_snapshot_names_the_key_for_a_quota(anomaly, names_key, tmp_path):
+    pool = pool_of(lambda trial, kinds: [Signature(anomaly)] * (trial.seed == 8_000_000 and bool(kinds)))
+    screen = format_summary("s", search_in(tmp_path / "a", pool, budget_s=1))
+    assert ("--option write_quota=N" in " ".join(screen.split())) is names_key
 
 
 def test_items_alone_do_not_make_a_search_valid(tmp_path):
@@ -144,7 +175,7 @@ def test_a_finding_of_many_writes_is_measured_well_enough_to_verify_its_fix(tmp_
 def test_more_time_is_advised_only_if_it_ran_out(problem):
     checklist = Checklist([PlannedItem(name="restart", title="", seed=1)])
     checklist.end(problem)
-    assert ("--budget" in checklist.result_of("restart").detail) == (not problem)
+    assert ("--time-limit" in checklist.result_of("restart").detail) == (not problem)
 
 
 STALE, TERM, CRASH = (Signature(name) for name in ("nonlinearizable", "term-went-back", "process-crashed"))

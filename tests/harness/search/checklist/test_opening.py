@@ -1,6 +1,7 @@
 """The checklist respects the options of its search and the claims of its system."""
 
 import asyncio
+import dataclasses
 
 import pytest
 from msgspec import structs
@@ -158,3 +159,12 @@ def test_trials_that_are_drawn_beside_the_first_item_have_holds_and_coverage():
     item = structs.replace(BASE, system="etcd", holds=False, coverage=False)
     drawn = similar_trials(item, ["kill"])(1)
     assert (drawn.holds, drawn.coverage) == (None, None)
+
+
+@pytest.mark.parametrize(("survives", "prevents_valid"), [("kill,power-failure", True), ("kill", False)])
+def test_a_host_without_the_fault_of_an_item_that_applies_prevents_valid(survives, prevents_valid):
+    options = {"faults": ("all", "-power-failure"), "options": {"survives_on_all_nodes": survives}}
+    chosen = Space.of({"environment": "local", **options})
+    assert "faults" not in chosen.fixed and "power-failure" not in chosen.unavailable_faults
+    lacking = dataclasses.replace(chosen, unavailable_faults={"power-failure": "no filter"})
+    assert Checklist(planned_items(lacking, 1)).shortcoming().endswith("--faults all,-power-failure") is prevents_valid

@@ -12,7 +12,6 @@ from seatrial.harness.search.present.gaps import (
     best_setting,
     count_of_not_tested,
     not_tested,
-    warnings_of,
     with_shared_reasons,
 )
 
@@ -57,11 +56,6 @@ def test_the_setting_that_would_test_the_most(fields, advice):
 def test_no_setting_is_recommended_that_the_system_has_or_cannot_have():
     assert best_setting(result(system="etcd", established=[])) == ""
     assert best_setting(result(established=[TERMS, Count(CountKind.REQUESTED, f"{DECLARED_CHANGE}add", 1)])) == ""
-
-
-def test_a_stalled_item_gives_a_warning_that_ends_with_its_remedy():
-    (warning,) = warnings_of(result(checklist=[structs.replace(LACKING, has_stalled=True)]))
-    assert "(b)" in warning and warning.endswith("--option majority_serves=true")
 
 
 def test_items_that_were_not_tested_for_one_reason_share_a_line():

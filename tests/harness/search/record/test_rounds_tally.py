@@ -9,5 +9,5 @@ def test_the_rounds_that_did_not_take_place_are_added_up_over_the_trials():
     tally = RoundsTally(why_none="another of the merged searches had no time")
     counts = (Count(CountKind.ROUNDS, "", 7), Count(CountKind.ROUNDS_MISSED, "no-leader", 1))
     for seed in (1, 2):
-        tally.add(Attempt(Trial(seed=seed), RunSummary(established=counts)), unexplained=[])
+        tally.add(Attempt(Trial(seed=seed), RunSummary(established=counts)))
     assert list(tally.omitted()) == ["2 of 16 rounds, which lacked a leader, a write or a fault"]

@@ -16,12 +16,12 @@ from typing import Final
 
 from msgspec import structs
 
+from seatrial.assumptions import how_to_set
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.counts import Count, CountKind, total
 from seatrial.checkers.problems import OmissionKind
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.harness.cluster.snapshots import reports_receiving
-from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.generators.plain import WITNESS, is_auxiliary
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import Target
@@ -31,14 +31,17 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist import needs
 from seatrial.harness.search.checklist.needs import Need, Nodes
 from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
+from seatrial.harness.search.draw.trials import DISK_FAULTS_OF_ITEMS
 from seatrial.harness.search.draw.workloads import REGISTER_WORKLOADS
 from seatrial.harness.search.findings.examination import Examination, Failure, examine
 from seatrial.harness.search.findings.item_evidence import ItemEvidence, Lack, Needs
+from seatrial.harness.trial.judge.fault_effects import objection_to
 from seatrial.harness.trial.judge.participation import witnesses_in
 from seatrial.harness.trial.judge.replica_counts import has_states
 from seatrial.harness.trial.judge.stored_writes import holds_all
 from seatrial.harness.trial.judge.timeline import Span, Timeline
 from seatrial.harness.trial.settings.model import Trial
+from seatrial.history import FaultEvent
 from seatrial.text.wording import node_names
 
 UNREACHED: Final = "its nodes were already down, or it cannot reach them, which `seatrial doctor` would show"
@@ -108,7 +111,9 @@ def evidence_in(name: ItemName, records: Records) -> ItemEvidence:
     evidence = _of_needs((needs.WRITTEN, *CHECKLIST[name].needs), records)
     missed_faults = [*_missed_faults(records, evidence.lack)] if records.run.writes else []
     stalls = [*filter(_has_stalled, records.outages)] if CHECKLIST[name].awaits_writes else []
-    if missed_faults:
+    if records.run.writes and (reason := _why_disk_fault_cannot_work(records)):
+        evidence = ItemEvidence(Needs.UNMET, reason, lack=Lack.WORKING_FAULT)
+    elif missed_faults:
         evidence = missed_faults[0]
     elif stalls:
         reason = needs.SERVED.describe_absence(_named(stalls[0].nodes))
@@ -173,6 +178,25 @@ def _named(nodes: Sequence[int | None]) -> str:
     return "the cluster" if None in nodes else node_names([*filter(None, nodes)])
 
 
+def _why_disk_fault_cannot_work(records: Records) -> str:
+    """Return why no attempt at the item's disk fault has reached the data of a node, with the remedy, or ""."""
+    kinds = {fault.name for fault in DISK_FAULTS_OF_ITEMS}
+    attempts = [event for event in records.run.evidence.faults if event.fault in kinds and _is_attempt(event)]
+    if not attempts or any(event.bit and "unused" not in (event.evidence or {}) for event in attempts):
+        return ""
+    last = attempts[-1]
+    observation = (last.evidence or {}).get("note") or last.reason or "it had no effect"
+    return (
+        f"{last.fault} did not reach the data ({observation}); keep the data in the nodes' data directories, or if it "
+        f"is only in memory, {how_to_set('survives_on_all_nodes', '[]')}, or else pass --faults all,-{last.fault}"
+    )
+
+
+def _is_attempt(event: FaultEvent) -> bool:
+    """Return whether an event is the outcome of a fault that was tried, and neither spared nor left without time."""
+    return event.type != "inject" and not event.out_of_time and not objection_to(event)
+
+
 def _missed_faults(records: Records, lack_of_counts: Lack | None) -> Iterator[ItemEvidence]:
     """Yield the missing evidence for each of the item's own faults that has not taken effect."""
     skips = {event.id: event for event in records.run.evidence.faults if event.type == "skip"}
@@ -187,7 +211,7 @@ def _missed_faults(records: Records, lack_of_counts: Lack | None) -> Iterator[It
             continue
         skip = skips.get(number)
         lack = Lack.RESTART if planned.target is Target.ALL else None
-        if skip and NOT_TESTED in (skip.evidence or {}):  # The system may not survive it, so no trial would have it.
+        if skip and objection_to(skip):  # The system may not survive it, so no trial would have it.
             lack = lack_of_counts
         reason = f"{planned.kind} was not injected: {skip.reason if skip else 'the trial ended first'}"
         yield ItemEvidence(Needs.UNMET, reason, lack=lack)

@@ -18,7 +18,7 @@ from seatrial.harness.search.checklist.table import ItemName
 from seatrial.harness.search.findings.item_evidence import Lack
 
 NO_WRITE: Final = "the cluster accepted no write even without a fault; `seatrial doctor` shows its responses"
-OUT_OF_TIME: Final = "its trial did not run in time; use `seatrial search` with a longer --budget or --time-limit"
+OUT_OF_TIME: Final = "its trial did not run in time; use `seatrial search` with a longer --time-limit"
 
 
 class PlannedItem(msgspec.Struct, frozen=True, kw_only=True):
@@ -28,6 +28,7 @@ class PlannedItem(msgspec.Struct, frozen=True, kw_only=True):
     title: str
     seed: int
     obstacle: str = ""
+    lack: Lack | None = None  # of an item that applies despite its obstacle
 
 
 class ShownItem(msgspec.Struct, frozen=True, kw_only=True):
@@ -38,7 +39,7 @@ class ShownItem(msgspec.Struct, frozen=True, kw_only=True):
     state: ItemState
     detail: str
     is_accepted: bool = False  # whether it has failed only with accepted findings
-    has_stalled: bool = False  # whether writes stopped while a node was away, which the system may intend
+    has_stalled: bool = False  # whether writes stopped while a node was away, but too briefly for a finding
     had_no_time: bool = False
     has_met_finding: bool = False  # whether its trial ended early at an outage that was already a finding
     replay: str = ""  # of the finding that has failed it, or else of one that it refers to
@@ -55,9 +56,9 @@ class Checklist:
         self._is_resumed = False
         self.cpu_s: defaultdict[str, float] = defaultdict(float)
         for name, records in self._runs.items():
-            obstacles = [item.obstacle for item in self.items if item.name == name]
-            if all(obstacles):  # Merged searches have the item once each.
-                records.append(Gap(obstacles[0]))
+            alike = [item for item in self.items if item.name == name]  # Merged searches have the item once each.
+            if all(item.obstacle for item in alike):
+                records.append(Gap(alike[0].obstacle, alike[0].lack))
 
     def result_of(self, name: str) -> ItemResult:
         return judge_item(name, self._runs, self._faultless)
@@ -106,6 +107,18 @@ class Checklist:
     def missed(self) -> set[str]:
         """The items for which there was no time. They prevent VALID."""
         return {item.name for item in self.items if self.result_of(item.name).lack is Lack.TIME}
+
+    def shortcoming(self) -> str:
+        """Return the first item that prevents VALID although it had time, with the reason and the remedy, or "".
+
+        Its fault cannot work, or writes have stalled in its trial. Any other item that is not tested has either met no
+        such situation as it waits for, or could not see it.
+        """
+        for item in self.items:
+            result = self.result_of(item.name)
+            if result.state is ItemState.NOT_TESTED and result.lack in (Lack.WORKING_FAULT, Lack.WRITES):
+                return f"the item {item.name} was not tested: {result.detail}"
+        return ""
 
     def shown(self, replays: Mapping[str, Mapping[Signature, str]]) -> list[ShownItem]:
         """Return each item once. `replays` has its problems that are not accepted, each with its finding's command."""

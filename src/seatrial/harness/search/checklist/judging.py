@@ -155,6 +155,8 @@ def _gap_in(record: _Attributed) -> Gap | None:
     run, evidence = record.run, record.run.evidence
     objections = [] if evidence.lack is Lack.OWN_FAULT else [*_objections_to(run)]
     lack = _lack_despite_objections(run) if objections else evidence.lack
+    if lack in (Lack.WRITES, Lack.WORKING_FAULT) and (record.foreign or run.documented):  # That may be the cause.
+        lack = Lack.SOUND_TRIAL
     if run.known_outages:
         reason = f"its trial met the finding {_listed(run.known_outages)}, and ended without the full wait"
         return Gap(reason, lack, has_met_finding=True)

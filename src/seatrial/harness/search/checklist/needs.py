@@ -13,6 +13,7 @@ from seatrial.harness.search.draw.workloads import OPERATIONS
 from seatrial.harness.search.findings.item_evidence import Lack
 
 ADD_POSITION: Final = "add last_applied or digest to the status"
+NAME_NODES: Final = "a client that chooses its nodes must set served_by before it sends a request"
 
 
 class Nodes(Enum):
@@ -101,7 +102,7 @@ CAUGHT_UP: Final = Need(
 )
 RESUMED: Final = Need(
     {CountKind.WRITES_AFTER_FAULTS: "{n} write{s} after the last fault"},
-    "no write was acknowledged after the last fault",
+    "no write was acknowledged after the last fault; for a slow recovery, raise failover_time",
     lack=Lack.WRITES,
 )
 KEPT: Final = Need({CountKind.READ_AFTER_CRASH: "{n} earlier write{s} read back", **_CHECKED}, _UNREAD)
@@ -112,13 +113,13 @@ RESTARTED: Final = Need(
 KEPT_BY_ALL: Final = Need({CountKind.READ_AFTER_RESTART: "{n} earlier write{s} read back", **_CHECKED}, _UNREAD)
 WRITTEN_MEANWHILE: Final = Need(
     {CountKind.WRITES_AT_HIT_NODES: "{n} write{s} sent to {nodes} during the fault"},
-    "no write went to {nodes} during the fault; use --workload kv or set, with a client that can choose nodes",
+    "no write went to {nodes} during the fault; use --workload kv or set",
     Nodes.TARGETS,
+    advice=NAME_NODES,
 )
 MINORITY_SAFE: Final = Need(
     {CountKind.MINORITIES_SAFE: "{nodes} acknowledged none, or only writes that were read back later"},
-    "{nodes} acknowledged writes that were not all read back later; the workload set reads them, but only a sample "
-    "if the nodes report a digest",
+    "{nodes} acknowledged writes that were not all read back later; use --workload set",
     Nodes.ABSENT,
 )
 SNAPSHOT_TAKEN: Final = Need(
@@ -155,11 +156,12 @@ CONTENTS_SEEN: Final = Need(
 LEFT_IN_DOUBT: Final = Need(
     {CountKind.WRITES_IN_DOUBT: "{n} write{s} got no response, and each key was read later"},
     "no write was left without a response, and read later; that requires --workload kv and --consistency "
-    "linearizable, without --clients",
+    "linearizable, and a client that can connect to a leader which has lost its majority",
 )
 LEFT_WITH_TAIL: Final = Need(
     {CountKind.WRITES_AT_HIT_NODES: "{n} write{s} sent to a node that was cut off"},
-    "no write went to the leader while it was cut off; use --workload kv or set, with a client that can choose nodes",
+    "no write went to the leader while it was cut off; use --workload kv or set",
+    advice=NAME_NODES,
 )
 TWINS_COMPARED: Final = Need(
     {CountKind.TWINS_COMPARED: "{n} object{s} compared with twins"},

@@ -26,22 +26,22 @@ from seatrial.harness.faults.generators.plain import (
     member_replaced,
     snapshot_used,
 )
-from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, SECOND_US, FaultPlan
+from seatrial.harness.faults.plan import ALL_KINDS, CHECKLIST_PURPOSE, SECOND_US, Choice, FaultPlan
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.search.checklist.evidence import examine_item
+from seatrial.harness.search.checklist.item_runs import Gap
 from seatrial.harness.search.checklist.items import Checklist, PlannedItem
 from seatrial.harness.search.checklist.table import CHECKLIST, Item, ItemName
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.item_evidence import Lack
-from seatrial.harness.trial.runners.repeat import Job, Repeats
+from seatrial.harness.trial.runners.repeat import Job
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.sizing import setting_of
 
 RATE: Final = 20.0
 SEED_STEP: Final = 1_000_000  # The drawn trials keep the seeds that they have without a checklist.
-BUDGET_S_MIN: Final = 10.0
 
 Scenario = Callable[[Scope], list[Episode]]
 
@@ -77,29 +77,15 @@ class ItemTrial(NamedTuple):
 
 def planned_items(space: Space, first_seed: int, obstacle: str = "") -> list[PlannedItem]:
     """Return the items for this space. With an `obstacle`, none of them runs."""
-    scope = _scope_of(space)
+    setting = _scope_of(space).setting
     if UPGRADE in space.choices:
         obstacle = "the checklist tests one build; omit --upgrade-from"
-    return [
-        PlannedItem(
-            name=name,
-            title=item.title_for(scope.setting),
-            seed=first_seed + (list(CHECKLIST).index(name) + 1) * SEED_STEP,
-            obstacle=obstacle or _obstacle_to(item, space),
-        )
-        for name, item in CHECKLIST.items()
-    ]
-
-
-def why_no_checklist(space: Space, repeats: Repeats, limit_s: float) -> str:
-    """Return why a search has only drawn trials, each of which tests more than an item does, or "".
-
-    A short `--time-limit` is also the budget by default, but does not excuse the checklist.
-    """
-    budget_s = repeats.budget_s or 0
-    if repeats.runs is not None or budget_s < min(BUDGET_S_MIN, limit_s):
-        return f"the checklist requires a --budget of at least {BUDGET_S_MIN:.0f}s, and no --repeat"
-    return ""
+    items = []
+    for number, (name, item) in enumerate(CHECKLIST.items(), start=1):
+        gap = Gap(obstacle) if obstacle else _obstacle_to(item, space)
+        title, seed = item.title_for(setting), first_seed + number * SEED_STEP
+        items.append(PlannedItem(name=name, title=title, seed=seed, obstacle=gap.reason, lack=gap.lack))
+    return items
 
 
 def trial_of(
@@ -159,7 +145,8 @@ class Opening:
 
     def _first_scenario(self, name: str, space: Space) -> Scenario | None:
         """Return the scenario of an item that transfers state. The others have that of their row."""
-        effort = Effort(writes_max=_writes_for_snapshot(space), has_absence=self._has_absence(space))
+        writes_max = min(_writes_for_snapshot(space), _writes_within_quota(space))
+        effort = Effort(writes=min(FEW_WRITES, writes_max), writes_max=writes_max, has_absence=self._has_absence(space))
         if name == ItemName.SNAPSHOT:
             return partial(snapshot_used, effort=effort)
         if name == ItemName.MEMBER_REPLACED:
@@ -183,7 +170,8 @@ class Opening:
             return None
         has_absence = self._has_absence(space)
         earlier_writes = [effort.writes_max for effort in self._efforts if effort.has_absence == has_absence]
-        if MANY_WRITES in earlier_writes:
+        most_writes = _writes_within_quota(space)
+        if most_writes in earlier_writes:
             return None
         if space.base.runs_in.has_engine:
             writes_max, wait_us = MANY_WRITES, TIMER_US
@@ -192,7 +180,8 @@ class Opening:
         else:  # Minutes of real time are spent only if fewer writes have shown nothing.
             waits_for_timer = next_trial is NextTrial.UNTIL_SNAPSHOT and self._budget_s * SECOND_US >= 2 * TIMER_US
             writes_max, wait_us = MANY_WRITES, TIMER_US if waits_for_timer else PATIENCE_US
-        writes = writes_max if next_trial is NextTrial.UNTIL_TRANSFER else FEW_WRITES
+        writes_max = min(writes_max, most_writes)
+        writes = writes_max if next_trial is NextTrial.UNTIL_TRANSFER else min(FEW_WRITES, writes_max)
         self._efforts.append(Effort(writes=writes, writes_max=writes_max, wait_us=wait_us, has_absence=has_absence))
         return self._start(ItemName.SNAPSHOT, space, partial(snapshot_used, effort=self._efforts[-1]))
 
@@ -221,16 +210,28 @@ def _writes_for_snapshot(space: Space) -> int:
     return max(enough, default=ENOUGH_WRITES)
 
 
-def _obstacle_to(item: Item, space: Space) -> str:
+def _writes_within_quota(space: Space) -> int:
+    """Return the most writes that an item may wait for. Half of a quota remains for its other episodes and checks."""
+    quota = space.driver.write_quota
+    return MANY_WRITES if quota is None else min(MANY_WRITES, max(1, quota // 2))
+
+
+def _obstacle_to(item: Item, space: Space) -> Gap:
+    """Return why an item can have no trial. The reason is empty if it can."""
     has_fixed_size = "nodes" in space.fixed or space.driver.node_count
     if item.nodes not in (None, space.base.nodes) and has_fixed_size:
         setting = "node_count" if space.driver.node_count else "--nodes"
-        return f"it requires {item.nodes} nodes, but {setting} is {space.base.nodes}"
+        return Gap(f"it requires {item.nodes} nodes, but {setting} is {space.base.nodes}")
+    scope = _scope_of(space, item.nodes)
     try:
-        item.generate(_scope_of(space, item.nodes))
+        episodes = item.generate(replace(scope, choices=(*scope.choices, *map(Choice, space.unavailable_faults))))
     except Impossible as reason:
-        return str(reason)
-    return ""
+        return Gap(str(reason))
+    for kind in (fault.kind for episode in episodes for fault in episode.faults):
+        if unavailable := space.unavailable_faults.get(kind):
+            others = ",-".join((ALL_KINDS, *space.unavailable_faults))
+            return Gap(f"{unavailable}; to do without it, pass --faults {others}", Lack.WORKING_FAULT)
+    return Gap("")
 
 
 def _plain_trial(space: Space, preferred: str = "kv", beside: Collection[str] = (), nodes: int | None = None) -> Trial:

@@ -6,7 +6,7 @@ Invariant: a trial depends only on the search's options and on its seed, apart f
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import islice, takewhile
 from pathlib import Path
@@ -20,7 +20,7 @@ from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.registry import EXACT, SIMULATED, real_environment_for
 from seatrial.harness.faults.base import log_uniform
 from seatrial.harness.faults.episodes import FAILOVERS, QUICK_FAILOVER_US, Scope, episodes_of, plan_of
-from seatrial.harness.faults.machine import FailCall, ShortWrite
+from seatrial.harness.faults.machine import FailCall, PowerFailure, ShortWrite
 from seatrial.harness.faults.network import Latency, Reorder
 from seatrial.harness.faults.plan import ALL_KINDS, SECOND_US, Choice, FaultPlan, parse_kinds
 from seatrial.harness.faults.process import Preempt
@@ -55,6 +55,7 @@ BRIEF_TURNS: Final = (True, False, True, False, True)
 SEQUENCE: Final = 512  # The settings repeat after this many trials.
 VALUE_BYTES: Final = (4 << 10, 64 << 10)
 FOLLOWERS: Final = (Target.FOLLOWER, Target.FOLLOWERS)
+DISK_FAULTS_OF_ITEMS: Final = (PowerFailure, FailCall, ShortWrite)
 REAL_TIME_PERIOD: Final = 4  # One in this many trials of an interpreted system runs without the engine.
 RATE: Final = 10.0  # outside the bursts, after the last episode
 
@@ -83,7 +84,7 @@ class Space:
     fixed: Collection[str]
     why_not_exact: str = ""
     counts_trials: bool = False
-    omitted: Sequence[str] = ()  # a sentence for each default that the system does not support
+    unavailable_faults: Mapping[str, str] = field(default_factory=dict)  # those of the checklist, with the reasons
     reports_coverage: bool = True  # whether the command says which code has run
 
     @classmethod
@@ -91,30 +92,27 @@ class Space:
         """Fill in the defaults of a search. `options` holds fields of `Trial`. Raises BadTrial."""
         if options.get("environment") == SIMULATED.name:
             raise BadTrial("--env sim: use `seatrial sim` to search the simulation of the built-in server")
-        fixed = {name for name, value in options.items() if (name, value) != ("faults", (ALL_KINDS,))}
         request = {"faults": (ALL_KINDS,), **options}
         base = resolve(request, None, binary, upgrade_from)
         driver = systems.by_name(base.system, base.version, base.options)
         has_named_faults = ALL_KINDS not in request["faults"]
+        fixed = {name for name in options if name != "faults" or has_named_faults}
         obstacle = "" if "environment" in fixed else exact_obstacle(base, driver, has_named_faults=has_named_faults)
         if "environment" not in fixed and not obstacle:
             base = resolve(request | {"environment": "exact"}, None, binary, upgrade_from)
         if not base.faults:
             raise BadTrial("a search requires faults; omit --faults to use all that suit the system")
-        if "faults" not in fixed and base.nodes >= 3 and base.runs_in.lacks(driver, "membership") is None:
-            base = replace(base, faults=(*base.faults, "replace-node"))
-        if "faults" not in fixed and base.nodes >= 3 and driver.survives_disk_loss is True:
-            base = replace(base, faults=(*base.faults, "wipe"))
-        if "faults" not in fixed and Latency.name in base.faults:
-            base = replace(base, faults=(*base.faults, Reorder.name))
-        if "faults" not in fixed and FailCall.name in base.faults:
-            base = replace(base, faults=(*base.faults, ShortWrite.name))
-        if "faults" not in fixed and base.runs_in.has_engine:
-            base = replace(base, faults=(*base.faults, Preempt.name))
+        unavailable = {}
+        if not has_named_faults:
+            omitted = {by_name(name[1:]).name for name in request["faults"] if name.startswith("-")}
+            further = [kind for kind in _further_faults(base, driver) if kind not in omitted]
+            base = replace(base, faults=(*base.faults, *further))
+            lacks = {fault.name: base.runs_in.lacks(driver, fault.needs) for fault in DISK_FAULTS_OF_ITEMS}
+            unavailable = {kind: reason for kind, reason in lacks.items() if reason and kind not in omitted}
         if "workloads" not in fixed:
             base = replace(base, workloads=supported_workloads(base, driver))
         Prepared.of(base)
-        space = cls(base=base, driver=driver, fixed=fixed, why_not_exact=obstacle)
+        space = cls(base=base, driver=driver, fixed=fixed, why_not_exact=obstacle, unavailable_faults=unavailable)
         on_followers = [choice for choice in space.choices if choice.target in FOLLOWERS]
         if base.nodes == 1 and on_followers:
             raise BadTrial(f"{on_followers[0].kind}:{on_followers[0].target} needs at least 2 nodes; the cluster has 1")
@@ -327,6 +325,18 @@ class _Lazy(Generic[T]):
         missing = max(0, index + 1 - len(self._generated))
         self._generated.extend(islice(self._items, missing))
         return self._generated[index]
+
+
+def _further_faults(base: Trial, driver: Driver) -> list[str]:
+    """Return the faults that a search adds to those of `all`."""
+    is_suitable = {
+        "replace-node": base.nodes >= 3 and base.runs_in.lacks(driver, "membership") is None,
+        "wipe": base.nodes >= 3 and driver.survives_disk_loss is True,
+        Reorder.name: Latency.name in base.faults,
+        ShortWrite.name: FailCall.name in base.faults,
+        Preempt.name: base.runs_in.has_engine,
+    }
+    return [kind for kind, suits in is_suitable.items() if suits]
 
 
 def _smallest_limit(name: str, values: Sequence[float]) -> float:

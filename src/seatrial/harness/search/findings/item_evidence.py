@@ -25,6 +25,7 @@ class Lack(StrEnum):
     ANY_WRITE = "any write"  # The cluster has not accepted a single one.
     SOUND_TRIAL = "sound trial"  # A problem, a doubt or a warning may have kept the trial from its evidence.
     TIME = "time"  # No trial of the item ended before the search did.
+    WORKING_FAULT = "working fault"  # Its disk fault cannot work on this host, or does not reach the data.
     OWN_FAULT = "own fault"  # Its problems followed the outage of a further node, which may have been the leader.
 
 

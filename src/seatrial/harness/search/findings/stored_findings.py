@@ -8,7 +8,8 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Collection, Hashable, Sequence
-from functools import cached_property, partial
+from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,11 +22,10 @@ from seatrial.harness.cluster.logs import pattern_of
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.search.findings.examination import Failure
 from seatrial.harness.search.findings.identity import Cause
-from seatrial.harness.search.findings.old_entries import USUAL_ANOMALY, OldCause, anomaly_in
+from seatrial.harness.search.findings.old_entries import Upgraded, upgraded
+from seatrial.harness.trial.settings import stored_trials
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
-from seatrial.harness.trial.settings.stored_trials import FORMAT as TRIAL_FORMAT
-from seatrial.harness.trial.settings.stored_trials import FORMAT_WITH_PLANNER, upgraded
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.sequences import Case
 from seatrial.inputs.files import toml_of
@@ -134,20 +134,22 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         return cls(title=title, cause=cause, trial=differing, reproduction=reproduction, measured_in=trial.environment)
 
     @cached_property
+    def _upgraded(self) -> Upgraded:
+        return upgraded(self.title, structs.asdict(self.cause), self.reproduction)
+
+    @cached_property
     def known(self) -> Cause:
         """Its cause, as `explains` compares it with a failure."""
-        stored = self.cause
-        anomaly = stored.anomaly or anomaly_in(self.title, stored.faults)
-        signature = Signature(anomaly or USUAL_ANOMALY[stored.harm], stored.error, stored.place)
-        return (Cause if stored.anomaly else partial(OldCause, has_anomaly=bool(anomaly)))(
-            signature=signature,
+        stored, cause = self.cause, self._upgraded.cause
+        return replace(
+            cause,
             also=self.also,
             faults=stored.faults,
             nodes=self.trial.get("nodes", 3),
             is_minimal=stored.is_minimal,
             has_deposed_leader=stored.has_deposed_leader,
             majority_stops=stored.faults if stored.has_stopped_majority else (),
-            sequences=self._sequence_with((signature, *self.also)),
+            sequences=self._sequence_with((cause.signature, *self.also)),
         )
 
     def _sequence_with(self, signatures: Sequence[Signature]) -> list[Case]:
@@ -166,8 +168,8 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     def differences_in(self, system: str) -> Sequence[str]:
         """Return the ways in which a run of its trial on this system differs from the runs that it records."""
-        stored_format = TRIAL_FORMAT if self.cause.is_root_cause else FORMAT_WITH_PLANNER
-        return upgraded({"format": stored_format, "system": system, **self.trial}).differences
+        fields = {"format": self._upgraded.trial_format, "system": system, **self.trial}
+        return stored_trials.upgraded(fields).differences
 
     @property
     def identity(self) -> Hashable:
@@ -186,8 +188,7 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     def trial_for(self, base: Trial) -> Trial:
         """Return the finding's trial for a search with these settings. Raises ValueError."""
         trial = structs.replace(base, **Trial.fields_of(self.trial, Path()))
-        # Runs without outcomes had threads held at all times, so their rate says nothing about runs with fewer holds.
-        if self.reproduction.has_unknown_runs and trial.runs_in.has_engine and trial.holds is None:
+        if self._upgraded.needs_holds and trial.runs_in.has_engine and trial.holds is None:
             return structs.replace(trial, holds=True)
         return trial
 

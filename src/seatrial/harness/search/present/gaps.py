@@ -1,13 +1,11 @@
-"""Words what a search's verdict does not cover: its warnings, what it did not test, and what would test the most."""
+"""Words what a search's verdict does not cover: what it did not test, and what would test the most."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final
 
 from msgspec import structs
 
-from seatrial.assumptions import how_to_set
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.assumed import NOT_TESTED
 from seatrial.checkers.counts import CountKind, total
@@ -16,10 +14,6 @@ from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.record.result import SearchResult
 from seatrial.harness.trial.settings.facts import Source
 from seatrial.text.wording import plural
-
-STALLED: Final = "writes stopped while one node was away ({items}); if the system needs only a majority, that is a bug"
-SET_MAJORITY_SERVES: Final = f": to fail on it, {how_to_set('majority_serves', 'true')}"
-HANGING_ROUNDS: Final = "a trial of rounds seemed to hang when the time ended, which may be a bug; run it to its end"
 
 
 def has_run(checklist: Sequence[ShownItem]) -> bool:
@@ -42,13 +36,6 @@ def with_shared_reasons(checklist: Iterable[ShownItem]) -> list[ShownItem]:
 
 def known_facts(result: SearchResult) -> list[str]:
     return [fact.describe() for fact in result.facts if fact.source is not Source.UNKNOWN]
-
-
-def warnings_of(result: SearchResult) -> list[str]:
-    stalled = ", ".join(item.name for item in result.checklist if item.has_stalled)
-    advice = "" if result.majority_serves else SET_MAJORITY_SERVES
-    stalls = [STALLED.format(items=stalled) + advice] if stalled else []
-    return [*result.edition_warnings, *stalls, *(f"{HANGING_ROUNDS}: {command}" for command in result.hanging_rounds)]
 
 
 def _unused_faults(result: SearchResult) -> list[str]:

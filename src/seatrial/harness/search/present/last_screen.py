@@ -24,7 +24,6 @@ from seatrial.harness.search.present.gaps import (
     has_run,
     limit_for_checklist,
     not_tested,
-    warnings_of,
 )
 from seatrial.harness.search.record.result import SearchResult, ShownFinding
 from seatrial.text.ending import GAP, LABEL_WIDTH, ROWS_MAX, Step, next_steps, row, rows
@@ -73,9 +72,19 @@ def _screen(system: str, result: SearchResult) -> str:
 def verdict_of(system: str, result: SearchResult) -> Paragraph:
     found = plural(len(result.findings), "finding")
     time = f"{result.wall_s:,.0f} s" if result.wall_s else f"{result.cpu_s:,.0f} CPU s"
-    missed = sum(item.had_no_time for item in result.checklist)
-    no_time = f"; {plural(missed, 'item')} had no time" if missed else ""
-    return row(result.validity, f"{system}: {found} in {plural(result.trials, 'trial')}, {time}{no_time}")
+    return row(result.validity, f"{system}: {found} in {plural(result.trials, 'trial')}, {time}{_scope(result)}")
+
+
+def _scope(result: SearchResult) -> str:
+    """Return the end of the last line, which says how much of the checklist the verdict covers, unless that is all."""
+    if missed := sum(item.had_no_time for item in result.checklist):
+        return f"; {plural(missed, 'item')} had no time"
+    if result.validity != "VALID":
+        return ""
+    if not has_run(result.checklist):
+        return "; without the checklist"
+    untested = sum(item.state is ItemState.NOT_TESTED for item in result.checklist)
+    return f"; {plural(untested, 'item')} not tested" if untested else ""
 
 
 def _headings(findings: Sequence[ShownFinding]) -> list[Heading]:
@@ -136,7 +145,7 @@ def _title_of(heading: Heading, with_same_run: ShownFinding | None, *, names_ite
 def _explanation(finding: ShownFinding) -> Iterator[Paragraph]:
     """Yield any rounds, and then the broken rule with its place, or else the problem and what explains it."""
     if finding.scenario:
-        yield _line(finding.scenario, keep=2)
+        yield _line(finding.scenario, keep=3)
     yield from map(_line, finding.rounds)
     breach = finding.life and finding.life.breach
     problem, *further = _end_of_story(finding)
@@ -225,7 +234,7 @@ def _counts(result: SearchResult) -> Iterator[Paragraph]:
         ("fixed", fixed, "stored finding", ENTRIES),
         ("not seen", unseen, "stored finding", ENTRIES),
         ("logged", logged, "caught error", EXTRAS),
-        ("warning", list(map(_abridged, warnings_of(result))), "warning", WARNINGS),
+        ("warning", list(map(_abridged, result.edition_warnings)), "warning", WARNINGS),
     ):
         yield from rows(label, texts, rank=rank, brief=f"{plural(len(texts), noun)}; {IN_REPORT}")
     if result.unknown and result.validity != "UNKNOWN":

@@ -14,7 +14,7 @@ from msgspec import structs
 from seatrial.harness.output.report.html import render_search
 from seatrial.harness.output.rundir import write_whole
 from seatrial.harness.search.findings.stored_findings import encode_findings
-from seatrial.harness.search.present.gaps import best_setting, known_facts, not_tested, warnings_of, with_shared_reasons
+from seatrial.harness.search.present.gaps import best_setting, known_facts, not_tested, with_shared_reasons
 from seatrial.harness.search.present.last_screen import commands_for, earlier_with_run
 from seatrial.harness.search.present.short_names import ShortNames
 from seatrial.harness.search.record.campaign import Campaign
@@ -84,7 +84,11 @@ def render_page(system: str, data: Mapping[str, Any], root: Path) -> str:
         commands = {"replay": replay, "debug": debug, "verify": verify, "replays": replays}
         findings.append({**fields, **commands, "with_same_run": earlier_with_run(finding, result.findings)})
     setting = best_setting(result) if result.validity == "VALID" else ""
-    limits = {"Warnings": warnings_of(result), "Not tested": not_tested(result), "Test more": [setting] * bool(setting)}
+    limits = {
+        "Warnings": result.edition_warnings,
+        "Not tested": not_tested(result),
+        "Test more": [setting] * bool(setting),
+    }
     checklist = msgspec.to_builtins(with_shared_reasons(result.checklist))
     shown = {**data, "findings": findings, "checklist": checklist, "facts": known_facts(result)}
     return render_search(system, shown, root, limits)

@@ -16,7 +16,6 @@ from seatrial.harness.search.present.gaps import (
     known_facts,
     not_tested,
     novelty,
-    warnings_of,
     with_shared_reasons,
 )
 from seatrial.harness.search.present.last_screen import commands_for, describe_effort, last_screen, verdict_of
@@ -46,7 +45,7 @@ def _details(system: str, result: SearchResult) -> str:
     for entry in result.verified:
         lines += ["", format_row("not seen" if entry.doubt else "fixed", entry.title)]
         lines.append(format_row("", entry.doubt or entry.evidence))
-    for warning in warnings_of(result):
+    for warning in result.edition_warnings:
         lines += ["", format_row("warning", warning)]
     for group in result.unknown:
         lines += _group("unknown", group.message, group)

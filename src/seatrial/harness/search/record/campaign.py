@@ -230,7 +230,7 @@ class Campaign:
         if failure and not entry.reproduction.has_baseline:
             entry = structs.replace(entry, reproduction=entry.reproduction.including(failure.summary))
         verified = Verified(entry.title, verification.answer, verification.describe())
-        obstacle = verification.reason if verification.unfinished > verification.passes + verification.weak else ""
+        obstacle = verification.why_untested()
         new_signatures = entry.new_among(verification.of_script)
         self.record(EntryTried(entry=entry, verified=verified, obstacle=obstacle, new_signatures=new_signatures))
 
@@ -281,7 +281,6 @@ class Campaign:
                 self.has_failed_fast |= record.has_failed_fast
                 self._sufficient_limit_s = max(self._sufficient_limit_s, record.sufficient_limit_s)
                 self.rounds.why_none = self.rounds.why_none or record.why_no_rounds
-                self.rounds.hanging += record.hanging_rounds
                 self.checklist.exclude(record.excluded_items)
                 self.checklist.end(record.problem or (FAILED_FAST if record.has_failed_fast else ""))
                 if not self._has_served_at_usual_size:
@@ -333,10 +332,11 @@ class Campaign:
             self.checklist.add_faultless(failure.problem.signature for failure in failures)
         if ran.is_attempt:
             self._set_aside += [one.text for one in ran.summary.not_tested if one.kind is OmissionKind.UNCONFIRMED]
-        elif isinstance(ran.purpose, DrawnRounds) and not _has_ended_at_limit(ran.summary):
+        elif isinstance(ran.purpose, DrawnRounds):
             self._count(example, ran.examination)
             self.facts.add_trial(ran.trial, ran.summary, is_usual_size=ran.is_usual_size)
-            self.rounds.add(example, _unexplained_doubts(ran))
+            self.rounds.add(example)
+            self._note_doubts(example, ran, may_be_unusable=may_be_unusable)
             self._count_known_outages(ran)
         else:
             self._count(example, ran.examination)
@@ -347,7 +347,8 @@ class Campaign:
                 self._attendance.add(ran.summary.not_tested, ran.summary.established)
                 self._has_served_at_usual_size |= has_reached_load(ran.summary)
                 self.has_hit_usual_size |= any(ran.summary.faults.bit.values())
-            self._record_outcome(example, ran, may_be_unusable=may_be_unusable)
+            self._count_outcome(ran)
+            self._note_doubts(example, ran, may_be_unusable=may_be_unusable)
             self._count_known_outages(ran)
         self._add_failures(ran)
         self._count_failed_starts([nodes for nodes in self._failed_starts if self.facts.checked[nodes]])
@@ -404,9 +405,9 @@ class Campaign:
             group = self._group(error.name, f"{error.text} ({error.place})", example)
             _add_to(self.exceptions.setdefault(template_of(error.text), group), group)
 
-    def _record_outcome(self, example: Attempt, run: Ran, *, may_be_unusable: bool) -> None:
-        """Count a trial as passed, or record why it has not passed. A problem excuses only the doubts it caused."""
-        trial, doubts = example.trial, doubts_of(run.summary)
+    def _count_outcome(self, run: Ran) -> None:
+        """Count a trial as passed, or as cut short by a problem."""
+        doubts = doubts_of(run.summary)
         documented = [problem for problem in run.summary.problems if problem.documented]
         failed = {one.problem.signature for one in (*run.examination.failures, *run.examination.unproven_outages)}
         if any(doubt.caused_by in failed for doubt in doubts):
@@ -416,11 +417,14 @@ class Campaign:
         if not isinstance(run.purpose, Item):  # An item tests too little to make up for the other trials.
             self._has_drawn_trial = True
             self.passed += not (doubts or documented)
+
+    def _note_doubts(self, example: Attempt, run: Ran, *, may_be_unusable: bool) -> None:
+        """Record why a trial has no verdict, if it has none. A problem excuses only the doubts that it caused."""
         unexplained = _unexplained_doubts(run)
         if not unexplained or run.summary.has_stopped_for(StopKind.LARGE_VALUES_REFUSED):
             return
         reason = "; ".join(doubt.text for doubt in unexplained)
-        key = trial.nodes if may_be_unusable else None, frozenset(map(_identity_of, unexplained))
+        key = run.trial.nodes if may_be_unusable else None, frozenset(map(_identity_of, unexplained))
         group = self._group("unknown", reason, example)
         _add_to(self._doubts.setdefault(key, group), group)
 
@@ -471,8 +475,7 @@ class Campaign:
         keepers: list[Finding | Group] = [*self.findings, *set_aside, *self._doubts.values(), *self.exceptions.values()]
         failed_starts = map(_attempt_in, self._failed_starts.values())
         unconfirmed = [*self._unconfirmed, *self._unproven_outages.values()]
-        unfinished = [self.rounds.first_unfinished] if self.rounds.first_unfinished else []
-        return [*(keeper.example for keeper in keepers), *unconfirmed, *failed_starts, *unfinished]
+        return [*(keeper.example for keeper in keepers), *unconfirmed, *failed_starts]
 
     @property
     def _unconfirmed(self) -> list[Attempt]:
@@ -499,6 +502,9 @@ class Campaign:
     def _unseen(self) -> list[StoredFinding]:
         return [entry for entry in self.findings.stored if not self.findings.has_seen(entry)]
 
+    def _retries_of_unseen(self) -> list[EntryTried]:
+        return [retry for retry in map(self._retry_of, self._unseen()) if retry]
+
     def shortcoming(self) -> str:
         """Return why a search without a finding is not VALID, or ""."""
         if self.has_failed_fast and self.findings.reported():
@@ -521,7 +527,7 @@ class Campaign:
         for entry in self._unseen():
             retry = self._retry_of(entry)
             if obstacle := (retry.obstacle if retry else "the search ended first; use a longer --time-limit"):
-                return f"the stored finding '{entry.title}' could not be tried: {obstacle}"
+                return f"the stored finding '{entry.title}' was not tested: {obstacle}"
         unfinished = [kind for kind in required if kind not in self.effective_until_end]
         if self.cut_short and (unfinished or not (self.passed and self.effective_until_end)):
             trials = f"every trial with {' or '.join(unfinished)}" if unfinished else "every trial with a fault"
@@ -551,6 +557,8 @@ class Campaign:
             minutes = self._sufficient_limit_s // 60
             remedy = f"use --time-limit {minutes}m" if minutes else "use a longer --time-limit"
             yield f"{plural(len(missed), 'item')} of the checklist had no time: {remedy}"
+        if item := self.checklist.shortcoming():
+            yield item
 
     def _refused_steps(self) -> list[Omission]:
         """Return the recorded steps that no trial has had accepted, although an object was ready for them."""
@@ -620,7 +628,7 @@ class Campaign:
 
     @property
     def _descriptions(self) -> FindingDescriptions:
-        unseen = [retry for retry in map(self._retry_of, self._unseen()) if retry]
+        unseen = self._retries_of_unseen()
         entry_titles = {signature: retry.entry.title for retry in unseen for signature in retry.new_signatures}
         return FindingDescriptions(self.findings, self.routine, self._failures_of_items, entry_titles)
 
@@ -635,7 +643,7 @@ class Campaign:
         reason = problem or self.shortcoming()
         without_finding = "UNKNOWN" if reason else "VALID"
         findings = self._descriptions.reported()
-        verified = [retry.verified for retry in map(self._retry_of, self._unseen()) if retry]
+        retries = self._retries_of_unseen()
         return SearchResult(
             validity="INVALID" if findings else without_finding,
             reason=reason,
@@ -643,12 +651,11 @@ class Campaign:
             checklist=self.shown_checklist(),
             sufficient_time_limit_s=self._sufficient_limit_s,
             accepted=self._descriptions.accepted(),
-            no_longer_seen=[one.title for one in verified],
-            verified=verified,
+            no_longer_seen=[retry.entry.title for retry in retries if not retry.new_signatures],
+            verified=[retry.verified for retry in retries],
             unknown=[structs.replace(group.shown(), remedy=group.example.summary.remedy) for group in self.doubts],
             exceptions=[group.shown() for group in self.exceptions.values()],
             edition_warnings=list(self.edition_warnings.values()),
-            hanging_rounds=list(self.rounds.hanging),
             documented=dict(self.documented),
             not_tested=list(self._omitted()),
             established=list(self.totals.established),
@@ -669,11 +676,6 @@ class Campaign:
             untried_faults=[kind for kind in self.kinds if kind not in self.totals.injected],
             faults={kind: self.totals.effective[kind] for kind in self.kinds},
         )
-
-
-def _has_ended_at_limit(run: RunSummary) -> bool:
-    """Return whether `cut_runs` has found that a run which `--time-limit` ended prevents VALID."""
-    return any(doubt.subject == TIME_LIMIT for doubt in run.doubts)
 
 
 def _unexplained_doubts(run: Ran) -> list[Doubt]:

@@ -47,6 +47,7 @@ class Began(msgspec.Struct, frozen=True, kw_only=True, tag="began"):
     format: int = FORMAT
     id: Annotated[str, msgspec.Meta(pattern=r"^\w+$")]
     driver: str
+    description: str = ""  # a digest of the system's file, if it has one
     base: Trial
     kinds: Sequence[str]
     required: Sequence[str] = ()
@@ -103,7 +104,7 @@ class Decided(msgspec.Struct, frozen=True, kw_only=True, tag="decided"):
 
 
 class EntryTried(msgspec.Struct, frozen=True, kw_only=True, tag="retried"):
-    """The script of a stored finding has been run. `obstacle` says why most of its runs had no verdict, if so."""
+    """The script of a stored finding has been run. `obstacle` says why those runs have not tested it, if so."""
 
     entry: StoredFinding
     verified: Verified
@@ -135,7 +136,6 @@ class Ended(msgspec.Struct, frozen=True, kw_only=True, tag="ended"):
         excluded_items: The items that have turned out not to apply, each with the reason.
         sufficient_limit_s: A `--time-limit` for the whole checklist, if some of its items have had no time.
         why_no_rounds: Why a system that may have rounds has had none, as a clause that can follow "because".
-        hanging_rounds: The command that runs each trial of rounds which seemed to hang when the limit ended it.
     """
 
     problem: str = ""
@@ -145,7 +145,6 @@ class Ended(msgspec.Struct, frozen=True, kw_only=True, tag="ended"):
     excluded_items: dict[str, str] = {}
     sufficient_limit_s: int = 0
     why_no_rounds: str = ""
-    hanging_rounds: list[str] = []
 
 
 class Saved(msgspec.Struct, frozen=True, tag="saved"):
@@ -261,6 +260,8 @@ def _upgraded(line: bytes, began: Began | None) -> bytes:
         for name in record.get("withheld_items", ()):  # Only a later edition had these.
             title = CHECKLIST[name].title
             record["checklist"].append(PlannedItem(name=name, title=title, seed=0, obstacle=WITHHELD))
+        if hanging := record.get("hanging_rounds"):  # These were only warnings.
+            record["problem"] = record.get("problem") or f"a trial of rounds seemed to hang: {hanging[0]}"
         if "facts" in record:
             record["facts"] = [fact for fact in record["facts"] if fact["topic"] != "edition"]
         if began and record.get("type") == "ran":

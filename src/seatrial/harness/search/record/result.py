@@ -92,7 +92,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     findings: list[ShownFinding]
     accepted: list[ShownFinding]
-    no_longer_seen: list[str]
+    no_longer_seen: list[str]  # the entries of `verified` whose scripts have not failed in any new way
     verified: list[Verified]
     unknown: list[ShownGroup]
     exceptions: list[ShownGroup]
@@ -117,7 +117,6 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     checklist: list[ShownItem] = []
     sufficient_time_limit_s: int = 0  # for the whole checklist, if some of its items had no time
     untried_faults: list[str] = []  # those of `faults` that no trial injected
-    hanging_rounds: list[str] = []  # the command that runs each trial of rounds which seemed to hang
     facts: list[Fact] = []
     system: str = ""
     environment: str = ""
@@ -131,6 +130,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     remedy: str = ""  # for a `reason` that does not end with one
     wall_s: float = 0.0  # 0 for a merge
     # Scripts may read these keys, although a search no longer fills them.
+    hanging_rounds: list[str] = []
     withheld_items: list[str] = []
     varied_trials: int = 0
     kept_rounds: int = 0

@@ -1,4 +1,4 @@
-"""Counts a search's trials of rounds. They can only add findings: none prevents VALID, or meets a condition for it."""
+"""Counts a search's trials of rounds. None of them makes up for another trial that VALID needs."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from seatrial.checkers.counts import CountKind, total
-from seatrial.checkers.problems import Doubt
 from seatrial.harness.faults.network import Partition, Reorder
 from seatrial.harness.faults.process import Kill, KillAll
 from seatrial.harness.faults.rounds import Rounds
@@ -34,31 +33,22 @@ class RoundsTally:
 
     Attributes:
         taken: The number of rounds that took place. `missed` counts the others.
-        unfinished: The number of trials without a verdict. The first of them is kept.
         why_none: Why the search has had no rounds, as a clause that can follow "because", or "".
-        hanging: The command that runs each trial which seemed to hang when `--time-limit` ended it.
     """
 
     seeds: set[int] = field(default_factory=set)
     taken: int = 0
     missed: int = 0
-    unfinished: int = 0
-    first_unfinished: Attempt | None = None
     why_none: str = ""
-    hanging: list[str] = field(default_factory=list)
 
     @property
     def trials(self) -> int:
         return len(self.seeds)
 
-    def add(self, run: Attempt, unexplained: Sequence[Doubt]) -> None:
-        """Count a trial. `unexplained` has its doubts that follow from none of its problems."""
+    def add(self, run: Attempt) -> None:
         self.seeds.add(run.trial.seed)
         self.taken += total(run.summary.established, CountKind.ROUNDS)
         self.missed += total(run.summary.established, CountKind.ROUNDS_MISSED)
-        if unexplained:
-            self.unfinished += 1
-            self.first_unfinished = self.first_unfinished or run
 
     def omitted(self, stored: Sequence[StoredFinding] = ()) -> Iterator[str]:
         """Yield a sentence for each thing that the rounds did not test."""
@@ -69,6 +59,3 @@ class RoundsTally:
             yield f"{self.missed:,} of {planned}, which lacked a leader, a write or a fault"
         if self.trials and (avoided := avoided_by_rounds(stored)):
             yield f"rounds with {' or '.join(avoided)}, because an accepted finding has such a fault"
-        if run := self.first_unfinished:
-            trials = plural(self.unfinished, "trial")
-            yield f"{trials} of rounds without a verdict ({run.summary.reason:.200}): {run.summary.replay}"

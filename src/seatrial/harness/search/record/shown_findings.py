@@ -9,12 +9,14 @@ from typing import Final
 
 from msgspec import structs
 
+from seatrial.assumptions import how_to_set
 from seatrial.checkers.problems import Signature
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
 from seatrial.harness.search.findings.finding_set import Finding, FindingSet
 from seatrial.harness.search.findings.identity import Cause
+from seatrial.harness.search.findings.stalls import STALLS
 from seatrial.harness.search.findings.story import lines_of_story, story_of
 from seatrial.harness.search.record.result import ShownFinding
 from seatrial.harness.trial.runners.exact.run import awaits_tracing
@@ -33,8 +35,10 @@ class ItemFailure:
     is_proven: bool = True
 
     def describe_scenario(self) -> str:
-        scenario = CHECKLIST[ItemName(self.name)].scenario_of(FaultPlan.from_data(self.trial.plan))
-        return f"found by the item {self.name}, which {scenario}"
+        plan = FaultPlan.from_data(self.trial.plan)
+        text = f"found by the item {self.name}, which {CHECKLIST[ItemName(self.name)].scenario_of(plan)}"
+        may_be_full = self.cause.signature.anomaly in STALLS and any(fault.snapshot_wait for fault in plan.faults)
+        return f"{text}; if that has filled a quota, {how_to_set('write_quota', 'N')}" if may_be_full else text
 
 
 @dataclass(frozen=True, slots=True)

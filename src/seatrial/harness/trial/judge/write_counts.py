@@ -42,7 +42,8 @@ def _at_hit_nodes(run: Timeline) -> Iterator[Count]:
             for write in run.sent_during(span):
                 request, response = write.request, write.response
                 is_read_later = last_read_ns.get(request.key, 0) > response.time_ns
-                if request.node in span.nodes and response.type is OpType.INFO and is_read_later:
+                is_at_target = request.node in span.nodes or response.node in span.nodes
+                if is_at_target and response.type is OpType.INFO and is_read_later:
                     in_doubt.add(request.index)
     yield Count(CountKind.WRITES_IN_DOUBT, "", len(in_doubt))
 

@@ -16,6 +16,7 @@ from typing import Final
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.majority import MajorityRecord, limit_of
 from seatrial.checkers.stops import StopKind
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
@@ -201,7 +202,8 @@ class LiveRun(Observer):
         self._do_checks_follow = self._stops_load
         checks.reads.are_all_due = first.load is Load.READ_BACK
         self._must_serve = first.load in SERVED_LOADS
-        if first.flood and first.purpose == CHECKLIST_PURPOSE:  # The item is about each of these few writes.
+        writes_to_minority = first.flood or (first.load is Load.SINGLE_WRITES and first.has(Trait.CUTS_LINKS))
+        if writes_to_minority and first.purpose == CHECKLIST_PURPOSE:  # The item is about each of these writes.
             for workload in auditable(self.run.workloads):
                 workload.samples = False
         if not self.collected.faults:

@@ -16,7 +16,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from seatrial.checkers.problems import Signature
-from seatrial.harness.drivers import registry as systems
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
@@ -47,8 +46,6 @@ def with_deletions_decided(prepared: Prepared, run: Run) -> Prepared:
 def _is_undecided(prepared: Prepared) -> bool:
     trial = prepared.trial
     if trial.deletions or trial.recording:  # A replay must send what its recording did.
-        return False
-    if systems.is_named(trial.system) and not trial.client:
         return False
     if prepared.driver.supports_deletion is True:
         return False

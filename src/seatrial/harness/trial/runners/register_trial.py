@@ -9,7 +9,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.drivers import registry as systems
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.benches import take_unrecorded
 from seatrial.harness.trial.settings.facts import Fact, Topic
@@ -63,8 +62,7 @@ def served_workloads(trial: Trial, driver: Driver) -> tuple[str, ...]:
 
 
 def _is_in_question(trial: Trial, driver: Driver) -> bool:
-    is_declared = driver.default_workloads or systems.is_named(trial.system)
-    return not is_declared and without_registers(trial.workloads) not in ((), trial.workloads)
+    return not driver.default_workloads and without_registers(trial.workloads) not in ((), trial.workloads)
 
 
 def _knows_no_writes(attempt: Attempt) -> bool:

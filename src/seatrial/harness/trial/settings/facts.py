@@ -9,7 +9,6 @@ from typing import Final
 import msgspec
 
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.drivers import registry as systems
 from seatrial.harness.trial.settings.model import Trial
 
 
@@ -93,11 +92,10 @@ class Fact(msgspec.Struct, frozen=True, kw_only=True):
 
 def declared_facts(trial: Trial, driver: Driver, fixed: Collection[str]) -> Iterator[Fact]:
     """Yield what the system's description says, and the settings of `trial` that the user has `fixed`."""
-    is_named = systems.is_named(trial.system)
     witnesses = [node for node in range(1, trial.nodes + 1) if node in driver.witnesses]
     yield Fact.declared(Topic.WITNESSES, witnesses, "from the system's description")
     yield Fact.declared(Topic.SLOW_START, starts_slowly(driver), "from the system's description")
-    if is_named or driver.default_workloads or "workloads" in fixed:
+    if driver.default_workloads or "workloads" in fixed:
         has_keys = not {"kv", "set"}.isdisjoint(trial.workloads)
         yield Fact.declared(Topic.KEYS, has_keys, f"the workloads are {', '.join(trial.workloads)}")
     if isinstance(driver.supports_deletion, bool):

@@ -13,7 +13,6 @@ from seatrial.checkers.registry import by_model
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.machine_faults import WITHOUT_SITES
 from seatrial.harness.cluster.survival import declares_survival
-from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
@@ -83,9 +82,8 @@ class Prepared:
 
         Such checks are the limit on outages, and the user's checkers, whose assumptions are unknown.
         """
-        is_users_setting = "survives_on_all_nodes" in self.trial.options or not systems.is_named(self.trial.system)
-        if is_users_setting and declares_survival(self.driver):
-            return ""  # The user has declared which faults may hit all nodes, so the checks must allow for them.
+        if declares_survival(self.driver):
+            return ""  # The system declares which faults may hit all nodes, so the checks must allow for them.
         if self.trial.unavailability_max_s is not None:
             return "--unavailability-max"
         users_checkers = [name for name in self.trial.checkers if plugins.is_reference(name)]  # as in FILE.py:NAME

@@ -162,7 +162,7 @@ def _with_defaults_of(driver: Driver, trial: Trial, request: Mapping[str, Any]) 
     if trial.version is None and not driver.is_user_build and trial.system in systems.BUILT_IN:
         trial = replace(trial, version=driver.default_version)  # A replay must not follow a later default.
     if "workloads" not in request:
-        trial = replace(trial, workloads=default_workloads(trial.system, driver, has_client=bool(trial.client)))
+        trial = replace(trial, workloads=default_workloads(driver, has_client=bool(trial.client)))
     faults = _expanded_faults(trial, driver)
     if driver.older_build and not trial.plan and not any(name.partition(":")[0] == "upgrade" for name in faults):
         faults = (*faults, "upgrade")
@@ -219,16 +219,14 @@ def with_binary(system: str, options: Mapping[str, str], binary: Path | None) ->
     return {**options, PROGRAM_OPTION: str(binary.absolute())}
 
 
-def default_workloads(system: str, driver: Driver, *, has_client: bool = False) -> tuple[str, ...]:
+def default_workloads(driver: Driver, *, has_client: bool = False) -> tuple[str, ...]:
     """Return the workloads that run if none is named. `has_client` is whether the user has given a client."""
     if has_client and "log" not in driver.default_workloads:  # A user's client runs beside the Kafka clients.
         return ("kv",)
     if driver.default_workloads:
         return tuple(driver.default_workloads)
     speaks_kafka_alone = "kafka" in driver.ports and "http" not in driver.ports
-    first = next((name for name in driver.clients if name != "operations"), "log" if speaks_kafka_alone else "kv")
-    # Overwriting a key hides lost writes. A key that is written only once reveals them.
-    return ("kv", "set") if first == "kv" and system in systems.BUILT_IN else (first,)
+    return (next((name for name in driver.clients if name != "operations"), "log" if speaks_kafka_alone else "kv"),)
 
 
 def _expanded_faults(trial: Trial, driver: Driver) -> tuple[str, ...]:

@@ -103,9 +103,7 @@ def declared_workloads(trial: Trial, driver: Driver) -> list[str]:
     """Return the driver's `search_workloads`, except those whose own client --client would replace."""
     if not trial.client:
         return list(driver.search_workloads)
-    is_named = systems.is_named(trial.system)
-    with_own_client = driver.search_workloads if is_named else driver.clients
-    replaced = {name for name in with_own_client if takes(name, "--client")}
+    replaced = {name for name in driver.clients if takes(name, "--client")}
     return [name for name in driver.search_workloads if name not in replaced]
 
 

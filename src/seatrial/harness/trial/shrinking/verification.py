@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from seatrial.checkers.counts import Count, added_up
 from seatrial.checkers.problems import DoubtKind, Problem, Signature
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.trial.shrinking.attempts import Attempt, is_unfinished
+from seatrial.harness.trial.shrinking.attempts import Attempt
 from seatrial.harness.trial.shrinking.baseline import (
     Shortfall,
     omissions_of,
@@ -87,8 +87,8 @@ class Verification:
         diverted: The runs that met another finding, by whether they were variations. `met` counts them by its name.
         undecided: The runs without a problem or a verdict. `reason` is that of the last.
         undecided_scripts: Those of them that were no variations.
-        unfinished: Those of the latter that did not merely test too little.
         weak: The runs that tested too little. `weakness` says what the last one lacked.
+        weak_scripts: Those of them that were no variations.
         established: The sums over the runs that have passed. `of_passes` omits the variations.
         omitted: The omissions that every pass has had, and no failing run.
         obstacle: The reason why no number of passes shows a fix, if there is one.
@@ -117,9 +117,9 @@ class Verification:
     met: Counter[str] = field(default_factory=Counter)
     undecided: int = 0
     undecided_scripts: int = 0
-    unfinished: int = 0
     reason: str = ""
     weak: int = 0
+    weak_scripts: int = 0
     weakness: str = ""
     established: Sequence[Count] = ()
     of_passes: Sequence[Count] = ()
@@ -219,6 +219,7 @@ class Verification:
             return
         elif shortfalls := shortfalls_of_run(run.established, self.before.baseline, self.planned):
             self.weak += 1
+            self.weak_scripts += 1
             self.weakness = _listed(shortfalls)
         else:
             self._add_pass(run)
@@ -242,12 +243,20 @@ class Verification:
     def _add_without_verdict(self, run: RunSummary, form: Form) -> None:
         if {doubt.kind for doubt in run.doubts} == {DoubtKind.FAULT_WITHOUT_EFFECT}:
             self.weak += 1
+            self.weak_scripts += not form.is_variation
             self.weakness = self.weakness or run.reason
             return
         self.undecided += 1
         self.undecided_scripts += not form.is_variation
-        self.unfinished += is_unfinished(run) and not form.is_variation
         self.reason = run.reason or run.validity
+
+    def why_untested(self) -> str:
+        """Return why the runs have not tested the finding at all, as opposed to being too few to show a fix, or ""."""
+        if self.undecided_scripts + self.weak_scripts > self.passes:
+            lack = self.reason if self.undecided_scripts > self.weak_scripts else self.weakness
+        else:
+            lack = self._missing_evidence() if self.before.has_baseline and not any(self.missing) else ""
+        return lack and f"its runs tested too little ({lack}); correct that, or remove the entry"
 
     def describe(self, *, with_other_findings: bool = True, more_time: str = VERIFY_COMMAND) -> str:
         """Return the evidence for the answer as a sentence. `more_time` is what to use if its runs were too few."""
