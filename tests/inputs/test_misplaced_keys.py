@@ -83,8 +83,10 @@ def test_a_trial_file_gets_the_same_advice(tmp_path):
 
 
 def test_an_absurd_duration_names_its_key(tmp_path):
-    (warning,) = file_warnings_of(driver_of(tmp_path, f'{SYSTEM}start_timeout = "2m"\nfailover_time = "9999h"'))
-    assert "failover_time is 417 days" in warning
+    (warning,) = file_warnings_of(driver_of(tmp_path, f'{SYSTEM}start_timeout = "9999h"\nfailover_time = "2m"'))
+    assert "start_timeout is 417 days" in warning
+    with pytest.raises(ValueError, match="failover_time: it is over a day"):
+        driver_of(tmp_path, f'{SYSTEM}failover_time = "9999h"')
     with pytest.raises(ValueError, match=r"\[client\] timeout: 9+… is too long"):
         driver_of(tmp_path, f'{SYSTEM}[client]\ntimeout = "{"9" * 400}"')
 

@@ -71,7 +71,7 @@ def test_the_stored_search_merges_as_before(stored):
 def test_the_stored_search_is_resumed_with_its_findings_accepted(stored):
     shutil.copytree(stored / "found", stored / "copy", symlinks=True)
     search = "search --system examples/raftkv.toml --option mistake=empty-log-term --faults partition --nodes 3"
-    expect(stored, 0, f"{search} --jobs 1 --budget 1s --findings accepted.toml --resume copy --out again")
+    expect(stored, 0, f"{search} --jobs 1 --budget 1s --repeat 1 --findings accepted.toml --resume copy --out again")
     result = result_of(stored / "again")
     assert result["earlier_trials"] == result_of(stored / "found")["trials"]
     assert {"lost-write", "replica-stuck"} <= {finding["anomaly"] for finding in result["accepted"]}

@@ -73,7 +73,7 @@ def test_the_stored_search_merges_as_before(with_raftkv):
 def test_the_stored_search_is_resumed_with_its_finding_accepted(with_raftkv):
     shutil.copytree(with_raftkv / "found", with_raftkv / "copy", symlinks=True)
     search = "search --system examples/raftkv.toml --option mistake=ack-by-index --faults kill:follower --jobs 1"
-    expect(with_raftkv, 0, f"{search} --budget 1s --findings accepted.toml --resume copy --out again")
+    expect(with_raftkv, 0, f"{search} --budget 1s --repeat 1 --findings accepted.toml --resume copy --out again")
     result = result_of(with_raftkv / "again")
     assert result["earlier_trials"] == 4
     assert "lost-write" in [finding["anomaly"] for finding in result["accepted"]]

@@ -11,6 +11,9 @@ from seatrial.cli.parser import run_arguments
 from seatrial.harness.search.record.directory import Listing
 
 
+SYSTEM = 'name = "store"\ncommand = ["true"]\nports.peer = 7000\nendpoints.http = "http://{peer_address}"\n'
+
+
 @pytest.fixture
 def merged(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
@@ -75,7 +78,7 @@ def test_equal_trials_count_once_and_the_result_resumes_with_new_seeds(merged, t
 @pytest.mark.parametrize(("line", "status"), [("", 0), ("majority_serves = false", 64)])
 def test_two_files_with_one_name_are_different_systems_unless_they_are_copies(line, status, merged, tmp_path):
     for name, last_line in (("a", ""), ("b", line)):
-        (file := tmp_path / f"{name}.toml").write_text(f'name = "store"\ncommand = ["true"]\n{last_line}')
+        (file := tmp_path / f"{name}.toml").write_text(f"{SYSTEM}{last_line}")
         pool = SimulatedPool()
         pool.base = structs.replace(pool.base, system=str(file))
         search_in(tmp_path / name, pool, runs=1)

@@ -305,7 +305,8 @@ def load(file: Path, *, needs_peer: bool) -> LoadedFile:
         valid["ports"] = dict.fromkeys(table["ports"], 1024) | valid["ports"]
     for holder, key in ((valid, "start_timeout"), (valid, "failover_time"), (valid.get("client", {}), "timeout")):
         try:
-            seconds(str(holder.get(key, 0)))
+            if seconds(str(holder.get(key, 0))) > DAY_S and key == "failover_time":
+                raise ValueError("it is over a day, so no outage could be judged; a bare number is in seconds")
         except ValueError as error:
             problems.append(f"{'' if holder is valid else '[client] '}{key}: {error}")
             del holder[key]
@@ -327,7 +328,7 @@ def _misplaced_in(text: str, table: dict[str, Any]) -> list[MisplacedKey]:
 
 def absurd_durations(system: SystemFile) -> Iterator[str]:
     """Yield a warning for each duration that outlasts any run. A file may mean "no limit" by it."""
-    durations = {"start_timeout": system.start_timeout, "failover_time": system.failover_time}
+    durations = {"start_timeout": system.start_timeout}
     durations["[client] timeout"] = system.client.timeout if system.client else 0
     durations_s = {key: seconds(str(duration)) for key, duration in durations.items()}
     for name, entry in system.operations.items():

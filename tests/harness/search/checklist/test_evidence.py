@@ -237,7 +237,7 @@ UNUSED = {"unused": "no write", "note": "no write"}
 )
 def test_a_disk_fault_that_was_tried_must_have_reached_the_data(ending, cannot_work):
     def change(events):
-        last = replace(events[1], **ending)
+        last = replace(events[1], **{"bit": None, **ending})
         return [last] if last.type == "skip" else [events[0], last]
 
     result = outcome("power-failure", change_faults=change)
