@@ -10,7 +10,6 @@ from tests.harness.search.simulated import SimulatedPool, accepted_loss, begun, 
 from seatrial.cli.parser import run_arguments
 from seatrial.harness.search.record.directory import Listing
 
-
 SYSTEM = 'name = "store"\ncommand = ["true"]\nports.peer = 7000\nendpoints.http = "http://{peer_address}"\n'
 
 

@@ -53,7 +53,7 @@ def facts_of(root, rng, problems):
 
     pool = SimulatedPool(rule, spoils=spoils)
     (file := root.with_suffix(".toml")).write_text('name = "s"\ncommand = ["true"]\nports.peer = 7000')
-    pool.base = structs.replace(pool.base, system=str(file))
+    pool.base = structs.replace(pool.base, system=str(file), deletions=None)
     facts = {fact.topic: (fact.source, fact.value) for fact in search_in(root, pool, budget_s=10).facts}
     assert facts[Topic.DELETIONS][1] is (deletion == "works") and facts[Topic.ENGINE][1] is not is_slow
     return facts

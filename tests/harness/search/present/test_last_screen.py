@@ -154,7 +154,7 @@ def test_only_a_name_with_an_entry_gets_the_command_that_explains_it():
 def test_a_pass_says_what_it_established_and_what_would_test_more():
     text = shown(result_with(established=[Count(CountKind.FAILOVERS, "", 7)], faults={"kill": 9, "pause": 0}))
     assert "tried 9 faults" in text and "checked 7 failovers with writes on both sides" in text
-    assert "test more use a longer --time-limit" in text and text.endswith("0 findings in 1 trial, 24 s")
+    assert "test more use a longer --time-limit" in text and text.endswith("1 trial, 24 s; without the checklist")
 
 
 def test_unknown_leads_with_its_cause_and_the_remedy():
