@@ -27,6 +27,7 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.findings.effects import fatal_kinds, has_deposed_leader, majority_stops
 from seatrial.harness.search.findings.item_evidence import ItemEvidence
 from seatrial.harness.search.findings.stalls import STALLS, Stall, stall_between
+from seatrial.harness.trial.judge.conditions import NODES_TOOK_PART
 from seatrial.harness.trial.judge.departures import ENGINE
 from seatrial.harness.trial.judge.timeline import Timeline
 from seatrial.harness.trial.settings.model import Trial
@@ -134,9 +135,9 @@ def counted_problems(trial: Trial, summary: RunSummary) -> list[Problem]:
 
 
 def doubts_of(summary: RunSummary) -> list[Doubt]:
-    """Return why a run is not a pass, except for what a search counts over all its runs: faults and objects."""
+    """Return why a run is not a pass, except for what a search counts over all its runs: faults, objects and nodes."""
     doubts = [doubt for doubt in summary.doubts if doubt.kind is not DoubtKind.FAULT_WITHOUT_EFFECT]
-    doubts = [doubt for doubt in doubts if doubt.subject != COMPARED_OBJECTS]
+    doubts = [doubt for doubt in doubts if doubt.subject not in (COMPARED_OBJECTS, NODES_TOOK_PART)]
     # A call that the engine has refused matters only if something else went wrong.
     return [] if all(doubt.identity == (DoubtKind.UNDECIDED, ENGINE) for doubt in doubts) else doubts
 
