@@ -21,10 +21,11 @@ def outage(number, kind, nodes, begin_s, seconds):
     ]
 
 
-def writes(begin_s, outcomes, node):
+def writes(begin_s, outcomes, node, error=None):
     for second, outcome in enumerate(outcomes, begin_s):
         for delay_ns, kind in enumerate((OpType.INVOKE, outcome), 1):
-            yield {"time_ns": second * S + delay_ns, "client": second, "type": kind, "f": "write", "node": node}
+            event = {"time_ns": second * S + delay_ns, "client": second, "type": kind, "f": "write", "node": node}
+            yield event | {"error": error if kind is OpType.INFO else None}
 
 
 def judged(
@@ -36,6 +37,7 @@ def judged(
     required=(1,),
     ok=(),
     asked=5,
+    error=None,
     replicas=NODES,
     more_faults=(),
 ):
@@ -45,13 +47,13 @@ def judged(
     """
     faults = [*outage(0, "kill", (1,), 1, 2), *outage(1, *second, 10, down_s), *more_faults]
     outcomes = [OpType.OK if at_s in ok else OpType.INFO for at_s in range(sending_s)]
-    events = [*writes(1, [OpType.OK], asked), *writes(10, outcomes, asked)]
+    events = [*writes(1, [OpType.OK], asked), *writes(10, outcomes, asked, error)]
     history = History(Op(index=index, **event) for index, event in enumerate(events))
     statuses = [StatusSample(time_ns=0, node=node, group="g") for node in replicas]
     evidence = Evidence(history=history, faults=faults, statuses=statuses, nodes=NODES)
     checker = MajorityServes(MajorityRecord(faults=required, limit_s=30, declared=declared))
     verdict, omissions = check_if_assumed(checker, evidence)
-    return "fails" if verdict.anomalies else "omitted" if omissions else "passes"
+    return "fails" if verdict.anomalies else "omitted" if omissions else "undecided" if verdict.reason else "passes"
 
 
 @pytest.mark.parametrize(
@@ -61,6 +63,8 @@ def judged(
         {"ok": (0, 1)},
         {"second": ("pause", (1,))},
         {"second": ("isolate", (1,))},
+        {"second": ("pause", (1,)), "asked": None, "error": "node 2: HTTP 503"},
+        {"required": (), "asked": None},
         {"second": ("kill", (1, 2))},
         pytest.param({"required": ()}, id="in a handwritten plan"),
         pytest.param({"required": (), "more_faults": outage(2, "latency", (2,), 11, 1)}, id="after another fault"),
@@ -76,7 +80,6 @@ def test_a_stall_without_a_minority_fails(run):
     [
         pytest.param({"declared": None}, id="a stored run does not say"),
         {"declared": False},
-        {"second": ("pause", (1,)), "asked": None},
         {"second": ("kill", (1, 2)), "replicas": (1, 2, 3)},
     ],
 )
@@ -100,6 +103,11 @@ def test_a_stall_that_may_be_right_is_only_listed_as_not_tested(run):
 )
 def test_progress_or_an_outage_that_requires_none_passes(run):
     assert judged(**run) == "passes"
+
+
+@pytest.mark.parametrize("error", [None, "node 1: ReadTimeout"])
+def test_a_stall_of_a_client_that_may_have_waited_for_the_absent_node_is_no_pass(error):
+    assert judged(second=("pause", (1,)), asked=None, error=error) == "undecided"
 
 
 @pytest.mark.parametrize(("nodes", "expected"), [((2,), "fails"), ((2, 3), "passes")])

@@ -6,6 +6,7 @@ Primary-backup and chain replication rightly stop serving, and say so with `majo
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
@@ -22,6 +23,7 @@ WRITES_MIN: Final = 5  # Fewer attempts may all have gone to the node that is do
 FAILOVERS: Final = 6
 ATTEMPTED_SHARE: Final = 0.75  # of the limit, for which clients must have kept trying
 SWITCH: Final = how_to_set("majority_serves", "false")
+_FAILED_AT: Final = re.compile(r"node (\d+): ")  # The built-in clients begin an error with the node that they asked.
 
 
 def limit_of(timeout: float, failover_s: float | None) -> float:
@@ -79,14 +81,16 @@ class MajorityServes:
         return [Check("that a majority keeps serving", assumption, switch=SWITCH)]
 
     def check(self, evidence: Evidence) -> Verdict:
-        reported = [stall for stall in self._stalls(evidence) if self._had_quorum(stall, evidence)]
-        verdict = Findings(self.name, map(_anomaly_of, reported)).verdict({})
+        stalls = [stall for stall in self._stalls(evidence) if self._had_quorum(stall, evidence)]
+        proven = [stall for stall in stalls if stall.is_single_crash or _has_asked_another_node(stall, evidence)]
+        doubt = "" if proven or not stalls else _doubt_of(stalls[0])
+        verdict = Findings(self.name, map(_anomaly_of, proven)).verdict({}, doubt=doubt)
         return replace(verdict, examined=len({part.fault.id for part in self._judged_parts(evidence)}))
 
     def _had_quorum(self, stall: _Outage, evidence: Evidence) -> bool:
         """Return whether the writes of a stall cannot have needed the nodes that were away."""
         is_planned_crash = stall.is_single_crash and stall.fault.id in self.record.faults
-        return is_planned_crash or _has_asked_a_quorum(stall, evidence)
+        return is_planned_crash or _has_each_group_a_majority(stall, evidence)
 
     def _judged_parts(self, evidence: Evidence) -> Iterator[_Outage]:
         """Yield the parts of each outage of a minority in which no other fault can explain an error."""
@@ -168,19 +172,29 @@ def _anomaly_of(stall: _Outage) -> Anomaly:
     )
 
 
-def _has_asked_a_quorum(stall: _Outage, evidence: Evidence) -> bool:
-    """Return whether each group kept a majority, and one of the remaining nodes was asked to write.
+def _doubt_of(stall: _Outage) -> str:
+    return (
+        f"{_anomaly_of(stall).message}, but the client may only have waited for an absent node: give it a timeout and "
+        f"all addresses, or, if writes need every node, {SWITCH}"
+    )
 
-    A client that chooses its nodes itself may have waited for a silent one.
-    """
+
+def _has_each_group_a_majority(stall: _Outage, evidence: Evidence) -> bool:
     replicas: dict[str, set[int]] = {}
     for sample in evidence.statuses:
         if sample.error is None:
             replicas.setdefault(sample.group, set()).add(sample.node)
-    if any(2 * len(nodes.intersection(stall.nodes)) >= len(nodes) for nodes in replicas.values()):
-        return False
-    asked = {write.node for write in _writes_during(stall, evidence)} - {None, *stall.nodes}
-    return bool(asked)
+    return all(2 * len(nodes.intersection(stall.nodes)) < len(nodes) for nodes in replicas.values())
+
+
+def _has_asked_another_node(stall: _Outage, evidence: Evidence) -> bool:
+    """Return whether a remaining node was asked to write. A client that chooses its nodes may wait for a silent one."""
+    return any(_node_of(write) not in (None, *stall.nodes) for write in _writes_during(stall, evidence))
+
+
+def _node_of(completion: Op) -> int | None:
+    named = _FAILED_AT.match(completion.error or "") if completion.node is None else None
+    return int(named[1]) if named else completion.node
 
 
 def _outages(evidence: Evidence) -> Iterator[_Outage]:

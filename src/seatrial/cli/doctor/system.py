@@ -265,7 +265,7 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
             report.add("fact", fact.describe())
     if facts.failover_s:
         report.add("observed", f"the other nodes served {facts.failover_s:.1f} s after they had lost their leader")
-    return []
+    return [shortcoming] if (shortcoming := checklist.shortcoming()) else []
 
 
 def _report_settings(prepared: Prepared, report: Report) -> None:
