@@ -261,6 +261,14 @@ def test_an_unknown_operation_is_named_and_can_be_ignored(check, second, validit
     assert (verdict["validity"], [one["name"] for one in verdict["anomalies"][:1]]) == (validity, names)
 
 
+def test_keys_that_differ_by_accident_are_named(check):
+    history = events((0, "write", 1, {"key": "a b"}), (0, "read", 1, {"key": "a b"}))
+    assert check(lines(history))["validity"] == "VALID"
+    history[0]["key"] = "a\N{NO-BREAK SPACE}b"
+    verdict = check(lines(history))
+    assert "its key 'a b' differs" in verdict["reason"] and "Unicode normalization" in verdict["warnings"][0]
+
+
 def test_the_default_model_does_not_pass_what_it_skips(check):
     history = events((0, "write", 1), (0, "read", 1), (1, "enqueue", 1, {"key": "jobs"}))
     assert "does not check enqueue" in check(lines(history))["reason"]

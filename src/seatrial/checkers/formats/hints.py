@@ -22,7 +22,7 @@ KEY_SHOWN_MAX: Final = 60
 
 
 class TwinKeys(NamedTuple):
-    """Keys that look the same, such as "é" as one code point and as two."""
+    """Keys that look the same, such as "é" as one code point and as two, or with a no-break space."""
 
     spellings: Sequence[str]
 
@@ -40,7 +40,7 @@ class TwinKeys(NamedTuple):
 def twin_keys(keys: Iterable[Json]) -> list[TwinKeys]:
     spellings_by_form: defaultdict[str, list[str]] = defaultdict(list)
     for key in dict.fromkeys(key for key in keys if type(key) is str):
-        spellings_by_form[unicodedata.normalize("NFC", key)].append(key)
+        spellings_by_form[unicodedata.normalize("NFKC", key)].append(key)
     return [TwinKeys(spellings) for spellings in spellings_by_form.values() if len(spellings) > 1]
 
 

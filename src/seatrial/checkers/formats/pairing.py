@@ -261,6 +261,9 @@ class _Several:
         ):
             values = f"{shown(_echoed(answer))[:80]} differs from {shown(other.value)[:80]}"
             why = f"{what}, but its value {values} in the invocation on {other.place}"
+        elif other := next((ops[one.open[0]] for one in self.in_flight[answer.f].values()), None):
+            keys = f"{answer.key!r:.80} differs from {other.key!r:.80}"
+            why = f"{what}, but its key {keys} in the invocation on {other.place}"
         else:
             why = f"{what}, but no such operation is in flight: part of the history is missing"
         for key in {answer.key, *(ops[request].key for request in possible)}:
