@@ -5,8 +5,10 @@ from __future__ import annotations
 import atexit
 import gc
 import os
+import shutil
 import signal
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -15,6 +17,9 @@ from hypothesis.internal.conjecture import providers
 
 # Nodes are forked from this process, and gRPC's handlers for that can hang in the child before it becomes a node.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+
+# The private state of the tests, and of the commands that they start, is not the user's.
+STATE = os.environ["XDG_STATE_HOME"] = tempfile.mkdtemp(prefix="seatrial-test-state-")
 
 # Where these tests run in the background of a script, Ctrl-C is ignored, also by all that they start: and it is tested.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -41,6 +46,10 @@ def pytest_configure(config):
     """
     if hasattr(config, "workerinput") and os.getpgrp() != os.getpid():
         os.setsid()
+
+
+def pytest_unconfigure():
+    shutil.rmtree(STATE, ignore_errors=True)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -17,6 +17,7 @@ from seatrial.harness.proxy.messages.format import MessageFormat
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.harness.workloads.user_workload import Workload
+from seatrial.private_state import password, password_file
 from seatrial.text.abridging import abridged
 
 __all__ = [
@@ -47,4 +48,6 @@ __all__ = [
     "http_request",
     "linearizable",
     "operation",
+    "password",
+    "password_file",
 ]

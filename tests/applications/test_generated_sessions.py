@@ -4,6 +4,7 @@ A session is a list of round trips. It first runs without the proxy, and a round
 """
 
 import asyncio
+import os
 import random
 import re
 import socket
@@ -12,13 +13,14 @@ from itertools import count
 
 import pytest
 
+from seatrial.api import password
 from seatrial.harness.cluster.database_proxies import commit_toxic
 from seatrial.harness.cluster.ports import split_address
 from seatrial.harness.proxy.database_session import DEADLOCK, READ_ONLY, SERIALIZATION
 from seatrial.harness.proxy.redis import BLOCKING, WRITES
 from seatrial.scenario import eventually
 
-pytest.importorskip("psycopg")
+psycopg = pytest.importorskip("psycopg")
 pymysql = pytest.importorskip("pymysql")
 redis = pytest.importorskip("redis")
 pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(660)]
@@ -47,9 +49,18 @@ class Postgres:
         'BEGIN IF nextval(''once'') = 1 THEN RAISE USING errcode = TG_ARGV[0]; END IF; RETURN NULL; END'"""
 
     def __init__(self, address):
-        self.socket = socket.create_connection(split_address(address), timeout=30)
+        host, port = split_address(address)
+        settings = {
+            "sslmode": "disable",
+            "gssencmode": "disable",
+            "options": "-c default_transaction_isolation=serializable",
+        }
+        with closing(psycopg.connect(host=host, port=port, user="postgres", password=password(), **settings)) as login:
+            self.socket = socket.socket(fileno=os.dup(login.fileno()))
+            with socket.socket() as unconnected:  # The library has logged in, and must not end the session.
+                os.dup2(unconnected.fileno(), login.fileno(), inheritable=False)
+        self.socket.settimeout(30)
         self.stream = self.socket.makefile("rb")
-        self.ask(pg(b"", b"\0\3\0\0user\0postgres\0default_transaction_isolation\0serializable\0\0"))
 
     def close(self):
         self.stream.close()
@@ -131,7 +142,14 @@ class MariaDb:
         host, port = split_address(address)
         flags = pymysql.constants.CLIENT.MULTI_STATEMENTS
         self.db = pymysql.connect(
-            host=host, port=port, user="root", database="trial", autocommit=True, client_flag=flags, ssl_disabled=True
+            host=host,
+            port=port,
+            user="root",
+            password=password(),
+            database="trial",
+            autocommit=True,
+            client_flag=flags,
+            ssl_disabled=True,
         )
         self.close = self.db.close
 

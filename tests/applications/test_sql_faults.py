@@ -28,7 +28,14 @@ def connect(cluster, options=""):
     if cluster.system == "postgres":
         return psycopg.connect(cluster.url, autocommit=True, prepare_threshold=0, options=options)
     url = urlsplit(cluster.url)
-    return pymysql.connect(host=url.hostname, port=url.port, user=url.username, database=url.path[1:], autocommit=True)
+    return pymysql.connect(
+        host=url.hostname,
+        port=url.port,
+        user=url.username,
+        password=url.password,
+        database=url.path[1:],
+        autocommit=True,
+    )
 
 
 def run(db, sql, *values):

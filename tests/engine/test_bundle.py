@@ -134,7 +134,7 @@ class TestUnderTheEngine:
         shutil.rmtree(files)
         assert replayed(tmp_path / "run") == first
 
-    def test_credentials_and_unread_files_stay_on_the_host(self, tmp_path):
+    def test_credentials_and_unread_files_stay_on_the_host(self, tmp_path, monkeypatch):
         files = tmp_path / "files"
         (files / ".aws").mkdir(parents=True)
         contents = {".aws/config": "one", ".env": "two", "test.pem": KEY, "unread": "three", "plain": "four"}
@@ -143,12 +143,16 @@ class TestUnderTheEngine:
         first = recorded(f"cd {files}; ls -l; cksum .aws/config .env test.pem plain", files, tmp_path / "run")
         stored = {path.name for path in (tmp_path / "run/bundle/objects").iterdir()}
         packed = [name for name, content in contents.items() if digest_of(content.encode()) in stored]
-        assert packed == ["test.pem", "plain"]
+        assert packed == ["plain"]
         assert digest_of(b"two") not in (tmp_path / "run/bundle/manifest.json").read_text()
         assert f"withheld  {files}/.env\n" in (tmp_path / "run/bundle/contents.txt").read_text()
-        assert replayed(tmp_path / "run") == first
         (files / ".env").unlink()
+        assert replayed(tmp_path / "run") == first
+        monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "another-host"))
+        assert Bundle.of_run(tmp_path / "run").missing_files() == [f"{files}/.env"]
         assert replayed(tmp_path / "run")[1] != first[1]
+        (files / ".env").write_text("two")
+        assert replayed(tmp_path / "run") == first
 
     def test_runs_share_their_contents(self, engine, tmp_path, monkeypatch):
         monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
@@ -199,8 +203,8 @@ def test_each_private_key_that_is_packed_is_named(tmp_path):
     (files / "parser.js").write_text('const header = "-----BEGIN PRIVATE KEY-----";')
     assert recorded(f"cat {files}/*", files, tmp_path / "run") == replayed(tmp_path / "run")
     listing = (tmp_path / "run/bundle/contents.txt").read_text().splitlines()
-    assert [line.split()[-1] for line in listing if "private key" in line] == [f"{files}/key.js", f"{files}/key.pem"]
-    assert f"private keys in {files}/key.js, {files}/key.pem;" in Bundle.of_run(tmp_path / "run").key_warning()
+    assert [line.split()[-1] for line in listing if "private key" in line] == [f"{files}/key.js"]
+    assert f"private keys in {files}/key.js;" in Bundle.of_run(tmp_path / "run").key_warning()
 
 
 def test_only_an_interpreter_beside_an_uncontrolled_instruction_puts_a_replay_in_doubt():

@@ -2,6 +2,8 @@
 
 import base64
 import hashlib
+import os
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -31,7 +33,7 @@ def create(path):
     ("name", "is_shared"),
     [
         ("project/data/seed", True),
-        ("project/certificates/key", True),
+        ("project/certificates/key", False),
         ("project/.env", False),
         ("project/.git/config", False),
         ("tools/store/share/schema", True),
@@ -54,6 +56,45 @@ def test_the_checkout_and_installed_software_are_shared_and_nothing_else(name, i
     create(home / "project/tests/system.toml")
     sharing = Sharing([home / "project/tests/system.toml"], programs)
     assert sharing.allows(create(home / name)) is is_shared
+
+
+def checkout(home, *names):
+    """Return the rule for a repository that tracks `data/tracked`, after creating these files and two programs."""
+    project = home / "repository"
+    programs = [create(project / name) for name in ("bin/program", "build/bin/program")]
+    for name in ("data/tracked", *names):
+        create(project / name)
+    (project / ".gitignore").write_text("*.local\n/build\n/node_modules\n/.venv\n")
+    subprocess.run("git init -q && git add -f data/tracked*", shell=True, cwd=project, check=True)
+    return project, Sharing([project], programs)
+
+
+@pytest.mark.parametrize("umask", [0o022, 0o077])
+def test_an_ignored_file_is_private_unless_it_is_a_program_or_a_library(umask, home):
+    shared = ["data/tracked.local", "build/program", "build/app.js", "build/lib/table", "node_modules/library/table"]
+    shared += [".venv/lib/site-packages/library/table"]
+    private = ["settings.local", ":odd name.local", "lib/settings.local", "build/settings"]
+    previous = os.umask(umask)
+    try:
+        project, sharing = checkout(home, "data/new", *shared, *private)
+    finally:
+        os.umask(previous)
+    assert [name for name in (*shared, *private) if sharing.allows(str(project / name))] == shared
+    assert sharing.allows(str(project / "data/new")) is (umask == 0o022)
+
+
+def test_a_file_that_only_its_owner_can_read_is_private(home):
+    names = ["data/tracked", "closed/file", "build/lib/token", "data/program", "data/open"]
+    project, sharing = checkout(home, *names)
+    for name in (".", "data/tracked", "closed", "build/lib/token", "data/program"):
+        (project / name).chmod(0o700)
+    assert [name for name in names if sharing.allows(str(project / name))] == ["data/program", "data/open"]
+
+
+def test_without_git_no_data_of_a_repository_is_shared(home, monkeypatch):
+    project, sharing = checkout(home)
+    monkeypatch.setenv("PATH", "/nowhere")
+    assert not sharing.allows(str(project / "data/tracked")) and sharing.allows(str(project / "bin/program"))
 
 
 def test_a_key_in_a_program_counts_unless_that_is_a_library_of_the_distribution():

@@ -1,6 +1,5 @@
 import json
 import shutil
-import stat
 import subprocess
 import sys
 
@@ -9,7 +8,7 @@ from tests.engine.short_races import build, command_of, first_failure, line_of
 
 from seatrial.engine.command import Command, Ending, run
 from seatrial.engine.schedules import Schedule
-from seatrial.engine.stored import ENVIRONMENT, RECORD, Record, Stored
+from seatrial.engine.stored import RECORD, Record, Stored
 from seatrial.text.surrogates import decode_json, encode_json
 
 pytestmark = pytest.mark.full
@@ -59,7 +58,7 @@ def test_a_deadlock_replays_after_a_rebuild_with_its_stacks(engine, tmp_path):
     assert stored.explain(outcome).stuck[0].frames[0].line == str(line_of("the inner lock"))
 
 
-def test_a_replay_has_the_date_the_files_and_the_variables_of_the_run(python, tmp_path):
+def test_a_replay_has_the_date_the_files_and_the_variables_of_the_run(python, tmp_path, monkeypatch):
     project = tmp_path / "project"
     project.mkdir()
     for name in ("appended", "renamed", "linked"):
@@ -69,23 +68,24 @@ import os, time
 open("appended", "a").write("!")
 os.rename("renamed", "new")
 os.symlink(os.path.abspath("linked"), "/tmp/link-of-a-test")
-print(time.time(), len(os.environ["TOKEN"]), os.stat("appended").st_mtime, sorted(os.listdir()))
+print(time.time(), os.environ["TOKEN"].count("e"), os.stat("appended").st_mtime, sorted(os.listdir()))
 print(*(open(name).read() for name in ("appended", "new", "/tmp/link-of-a-test")))
 """
-    command = Command.here([*python, "-c", code], directory=str(project), environment={"TOKEN": "s3cr3t-value"})
+    command = Command.here([*python, "-c", code], directory=str(project), environment={"TOKEN": "FAKE-value"})
     first = Stored.create(tmp_path / "found", command, Schedule(1)).outcome
     assert first.stdout.endswith(b"appended! renamed linked\n"), first.output
     shutil.rmtree(project)
     stored = Stored.open(tmp_path / "found")
     outcome = stored.replay()
     assert outcome.output == first.output and stored.is_exact(outcome)
-    holders = [path.name for path in (tmp_path / "found").rglob("*.*") if b"s3cr3t" in path.read_bytes()]
-    assert holders == [ENVIRONMENT]
-    assert stat.S_IMODE((tmp_path / "found" / ENVIRONMENT).stat().st_mode) == 0o600
+    assert not [path for path in (tmp_path / "found").rglob("*.*") if b"FAKE" in path.read_bytes()]
 
-    (tmp_path / "found" / ENVIRONMENT).unlink()
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "another-host"))
     stored = Stored.open(tmp_path / "found")
-    assert not stored.has_environment and not stored.is_exact(stored.replay())
+    assert stored.missing() == ["$TOKEN"] and not stored.is_exact(stored.replay())
+    monkeypatch.setenv("TOKEN", "FAKE-value")
+    stored = Stored.open(tmp_path / "found")
+    assert stored.missing() == [] and stored.is_exact(stored.replay())
 
 
 def test_the_bundle_can_have_the_files_of_a_second_schedule(python, tmp_path):

@@ -185,17 +185,15 @@ def test_without_the_stored_program_fixed_needs_the_stored_variables(project):
     assert (verified["answer"], "today's values of WORKERS" in verified["evidence"]) == ("cannot tell", True)
     project.write("fixed", "")
     assert project.result("verify", "found/1")["answer"] == "fixed"
-    (project.root / "found/1/build-environment.json").unlink()
-    assert project.result("verify", "found/1")["answer"] == "cannot tell"
+    assert project.result("verify", "found/1", XDG_STATE_HOME=str(project.root / "other"))["answer"] == "cannot tell"
 
 
 @pytest.mark.full
 def test_verify_keeps_the_variables_of_the_command_and_cannot_tell_under_others(project):
     script = ("sh", "-c", '[ "$WORKERS" != 2 ]')
     project.stress("env", "WORKERS=2", *script, runs=1, options=["--out=typed"])
-    for private in project.root.glob("typed/1/*environment.json"):
-        private.unlink()
-    assert project.result("verify", "typed/1", WORKERS="1")["answer"] == "still fails"
+    elsewhere = {"XDG_STATE_HOME": str(project.root / "other"), "WORKERS": "1"}
+    assert project.result("verify", "typed/1", **elsewhere)["answer"] == "still fails"
     project.stress(*script, runs=1, options=["--out=inherited"], WORKERS="2")
     assert project.result("verify", "inherited/1")["answer"] == "still fails"
     (verified,) = project.result("verify", "inherited/1", WORKERS="1")["findings"]

@@ -24,6 +24,7 @@ DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 # These modules import nothing else from the project, and every package may import them.
 SHARED = {"env", "marks", "inputs", "text", "lifetimes", "exit_status", "history"}
 SHARED |= {"assumptions", "fault_traits", "http_guard", "idle_leader", "output_files", "cache", "errors", "frames"}
+SHARED |= {"private_state", "secret_names"}
 # Allowed imports, keyed by package. The longest matching key applies, and a package may always import itself.
 MAY_IMPORT = {
     **dict.fromkeys(SHARED, ""),
@@ -31,6 +32,7 @@ MAY_IMPORT = {
     "history": "fault_traits",
     "http_guard": "inputs.addresses",
     "inputs": "text",
+    "private_state": "cache",
     "__main__": "cli.launcher",
     "cli": "stress scenario applications simtest harness checkers engine sim server",
     "cli.launcher": "cli.parser server harness.proxy",
@@ -58,7 +60,7 @@ MAY_IMPORT = {
     "harness.operations harness.proxy.messages.format checkers.answers.http_fields",
     "harness.drivers.compose": "harness.output.assertion_files harness.cluster harness.environments.containers "
     "harness.environments.local harness.drivers harness.drivers.packages harness.proxy harness.output.rundir "
-    "harness.workloads",
+    "harness.workloads engine.sharing",
     "harness.drivers.maelstrom": "harness.cluster harness.workloads.program harness.workloads.program_client "
     "harness.workloads.resting",
     "harness.drivers.packages": "",

@@ -498,6 +498,9 @@ def up(
         Path | None,
         Option(help="Record the HTTP or RESP requests to SEATRIAL_ADDRESS in this file, for a search to replay."),
     ] = None,
+    replace_recording: Annotated[
+        bool, Option("--replace-recording", help="Let --record replace an existing file.")
+    ] = False,
     topic: Annotated[
         list[str] | None, Option(help="A topic to create, as NAME or NAME:PARTITIONS; repeatable.")
     ] = None,
@@ -582,6 +585,7 @@ def up(
         command=command or (),
         applications=app or (),
         record=record,
+        replaces_recording=replace_recording,
         test=test,
         installs=install,
         tracks_writes=track_writes,

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.cli import stress_command as commands
+from seatrial.engine.bundle import describe_missing
 from seatrial.engine.command import Ending
 from seatrial.engine.inspector import CannotInspect
 from seatrial.engine.stored import Stored
@@ -82,18 +83,18 @@ def replay_command(path: Path, *, allow_code: bool, json: bool, verbose: bool) -
     reader = failure.reader_for(stored)
     is_exact, has_failed = stored.is_exact(outcome), bool(reader.read(outcome).failures)
     validity: Validity = "INVALID" if is_exact and has_failed else "UNKNOWN"
-    summary = f"replayed exactly, with digest {outcome.digest}"
+    summary, missing = f"replayed exactly, with digest {outcome.digest}", stored.missing()
     if validity == "UNKNOWN":
         how = outcome.limit if outcome.ending is Ending.LIMIT else "it failed too" if has_failed else "it passed"
         summary = f"the replay differs from the stored run; {how}"
-        summary += "" if stored.has_environment else "; the stored environment is missing"
+        summary += f"; {describe_missing(missing)}" if missing else ""
     elif failure.finding.doubt:
         validity, summary = "UNKNOWN", f"{summary}, but {failure.finding.doubt}"
     output = outcome.output.decode(errors="replace")
     if json:
         reason = summary if validity == "UNKNOWN" else ""
         replayed = {"validity": validity, "reason": reason, "is_exact": is_exact, "digest": outcome.digest}
-        commands.print_json(replayed | {"finding": failure.finding, "output": output})
+        commands.print_json(replayed | {"missing": missing, "finding": failure.finding, "output": output})
         return EXIT_STATUS[validity]
     print(printable(without_colors(output).replace("\x16", "")).rstrip(), end="\n\n" if output else "")
     steps = [Step(command_for("debug", failure.finding), "open it in gdb")]
@@ -110,6 +111,8 @@ def debug_command(path: Path, at: str | None, gdb_arguments: Sequence[str], *, a
     if at is not None and at not in map(str, range(1, len(holds) + 1)):
         raise BadTrial(f"--at {at}: give the number of a hold; this failure has {plural(len(holds), 'hold')}")
     number = int(at or 1)
+    if missing := describe_missing(stored.missing()):
+        print(printable_line(f"if the replay differs from the stored run, {missing}"), flush=True)
     if holds:
         others = f" (hold {number} of {len(holds)}; --at selects another)" if len(holds) > 1 else ""
         print(printable_line(f"replaying until {describe_event(holds[number - 1])}{others}"), flush=True)

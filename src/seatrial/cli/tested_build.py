@@ -10,7 +10,7 @@ import msgspec
 from seatrial.engine import trust
 from seatrial.engine.bundle import Bundle
 from seatrial.engine.recording import Recording
-from seatrial.engine.sharing import ELF, KEYED
+from seatrial.engine.sharing import ELF
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers.older_build import PROGRAM_OPTION
 from seatrial.harness.output.report.summary import load_summary
@@ -21,6 +21,7 @@ from seatrial.harness.trial.settings.file_digests import has_another_key, part_o
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.inputs.system_names import shown_name
+from seatrial.private_state import KEYED
 
 CHANGES_SHOWN: Final = 4
 UNCHANGED: Final = "unchanged since the failure"

@@ -28,6 +28,7 @@ from typing import Annotated, Final, Literal, Self, TypeAlias
 import cramjam
 import msgspec
 
+from seatrial import private_state
 from seatrial.cache import cache_directory
 from seatrial.engine.sharing import INCLUDE
 from seatrial.errors import CannotRunHere
@@ -41,6 +42,7 @@ BYTES_MAX: Final = 4 << 30
 LINKS_MAX: Final = 40
 UNPACKED_KEPT: Final = 4
 IN_USE_S: Final = 3600
+MISSING_SHOWN: Final = 12
 # Programs choose their code and their hash functions by these, and most hosts cannot hide them.
 CPU_FEATURES: Final = {
     "x86_64": frozenset({"aes", "avx", "avx2", "bmi1", "bmi2", "fma", "pclmulqdq", "popcnt", "sse4_2"}),
@@ -54,7 +56,8 @@ Digest: TypeAlias = Annotated[str, msgspec.Meta(pattern=r"\A([0-9a-f]{64})?\Z")]
 class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One path. A file that the run did not open has no `content`, and is unpacked as zeros.
 
-    A file that is `withheld` may be secret (see `sharing`), so the replaying host must have it.
+    A file that is `withheld` may be secret (see `sharing`). Its `keyed_digest` finds it in the private state of the
+    user who packed it, and any other host must have it at the same path.
     """
 
     path: str
@@ -63,6 +66,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     size: Annotated[int, msgspec.Meta(ge=0)] = 0
     modified_ns: int = 0
     content: Digest = ""
+    keyed_digest: str = ""
     target: str = ""
     has_key: bool = False  # Whether the stored content includes a private key.
 
@@ -142,6 +146,12 @@ def replay_warning(interpreters: Sequence[str], instruction: str) -> str:
     if not (interpreters and instruction):
         return ""
     return f"if native code under {' and '.join(interpreters)} uses {instruction}, this run will not replay exactly"
+
+
+def describe_missing(names: Sequence[str]) -> str:
+    """Return a clause that names the withheld files and variables that a replay lacks, or "" if there are none."""
+    more = f" and {len(names) - MISSING_SHOWN} more" if len(names) > MISSING_SHOWN else ""
+    return f"this host must supply {', '.join(names[:MISSING_SHOWN])}{more}" if names else ""
 
 
 def digest_of(content: bytes | bytearray) -> str:
@@ -237,13 +247,21 @@ class Bundle:
     def withheld(self) -> list[Entry]:
         return [entry for entry in self.manifest.entries if entry.kind == "withheld"]
 
+    @property
+    def from_host(self) -> list[Entry]:
+        """The withheld files that are not in the user's private state."""
+        return [entry for entry in self.withheld if private_state.find(entry.keyed_digest) is None]
+
+    def missing_files(self) -> list[str]:
+        return [entry.path for entry in self.withheld if _source_of(entry) is None]
+
     def summary(self) -> str:
         stored = sum(entry.is_stored for entry in self.manifest.entries)
         size = sum(path.stat().st_size for path in (self.directory / OBJECTS).iterdir())
         text = f"packed {stored:,} files ({size / 1e6:.0f} MB), listed in {self.directory / CONTENTS}"
         needed = [entry.path for entry in self.withheld] + [f"${name}" for name in self.manifest.variables]
         if needed:
-            text += f"; a replay also needs {', '.join(needed)}, which may be secret"
+            text += f"; another host also needs {', '.join(needed)}, which may be secret"
         return text + (f" ({INCLUDE}=PATH packs a file)" if self.withheld else "")
 
     def key_warning(self) -> str:
@@ -269,28 +287,36 @@ class Bundle:
             )
 
     def mounts(self) -> dict[str, Path]:
-        """Return the engine's mounts, including the withheld files that this host has too. Raises ValueError."""
+        """Return the engine's mounts. Raises ValueError."""
         root = self.unpacked()
-        mounts = {path: root / source[1:] for path, source in self.manifest.mounts.items()}
-        return mounts | {entry.path: Path(entry.path) for entry in self.withheld if is_on_host(entry)}
+        return {path: root / source[1:] for path, source in self.manifest.mounts.items()}
 
     def file(self, path: str) -> Path | None:
-        """Return the unpacked file that the run found at a path, if its content is in the bundle."""
+        """Return the unpacked file that the run found at a path, if its content is known."""
         root = self.unpacked()
         found = list(lookup(path, str(root)))[-1]
-        is_stored = any(entry.path == found and entry.is_stored for entry in self.manifest.entries)
-        return root / found[1:] if is_stored else None
+        entry = next((entry for entry in self.manifest.entries if entry.path == found), None)
+        return root / found[1:] if entry and (entry.is_stored or _source_of(entry)) else None
 
     def unpacked(self) -> Path:
-        """Return the directory in the cache that stands for "/", and fill it first if necessary. Raises ValueError."""
-        root = cache_directory().absolute() / "exact" / "unpacked" / self.digest[:32]
+        """Return the directory that stands for "/", and fill it first if necessary. Raises ValueError."""
         try:
+            root = self._place_to_unpack()
             if not root.exists():
                 self._unpack(root)
             os.utime(root)
         except (OSError, ValueError, OverflowError) as error:
             raise _unusable(self.directory, error) from error
         return root
+
+    def _place_to_unpack(self) -> Path:
+        """Withheld files must not be in the cache, which CI jobs upload. Those of the host may appear or change."""
+        if not self.withheld:
+            return cache_directory().absolute() / "exact" / "unpacked" / self.digest[:32]
+        versions = [
+            (entry.path, _is_on_host(entry) and Path(entry.path).stat().st_ctime_ns) for entry in self.from_host
+        ]
+        return private_state.directory("unpacked") / digest_of(ascii((self.digest, versions)).encode())[:32]
 
     def _unpack(self, root: Path) -> None:
         root.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -335,16 +361,27 @@ class Bundle:
         with path.open("xb") as file:
             if entry.is_stored:
                 file.write(read_object(self.directory / OBJECTS / entry.content, entry.size))
-            file.truncate(entry.size)
+            elif source := _source_of(entry):
+                file.write(source.read_bytes())
+            else:
+                file.truncate(entry.size)
         path.chmod(entry.mode)
         os.utime(path, ns=(entry.modified_ns, entry.modified_ns))
 
 
-def is_on_host(entry: Entry) -> bool:
+def _source_of(entry: Entry) -> Path | None:
+    """Return the file that supplies the content of a withheld entry, if there is one."""
+    if entry.kind != "withheld":
+        return None
+    return private_state.find(entry.keyed_digest) or (Path(entry.path) if _is_on_host(entry) else None)
+
+
+def _is_on_host(entry: Entry) -> bool:
     """Return whether this host has a file at the same path, and with the same digest if the entry has one."""
     path = Path(entry.path)
     try:
-        return path.is_file() and entry.content in ("", digest_of(path.read_bytes()))
+        is_readable = path.is_file() and os.access(path, os.R_OK)
+        return is_readable and (not entry.content or entry.content == digest_of(path.read_bytes()))
     except OSError:
         return False
 

@@ -152,7 +152,7 @@ class BundleLauncher(Launcher):
     def inputs(self, execution: Execution) -> dict[str, str]:
         """Return the recorded inputs, except for those that come from this host."""
         missing = [f"${name}" for name in self._bundle.manifest.variables]
-        withheld = [entry.path for entry in self._bundle.withheld]
+        withheld = [entry.path for entry in self._bundle.from_host]
         of_host = dict.fromkeys(missing, "missing") | fingerprint(withheld, self._variables, lambda _: True)
         del of_host["the engine"]
         return self.recorded.inputs | of_host

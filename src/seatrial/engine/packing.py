@@ -1,6 +1,7 @@
 """Packs the files that an execution used into a bundle.
 
 Contents go to one store in the cache, and bundles hold hard links to it. The runs of a search therefore share them.
+The contents of withheld files go to the user's private state instead.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from typing import Final
 import cramjam
 from msgspec.structs import replace
 
+from seatrial import private_state
 from seatrial.cache import cache_directory
 from seatrial.engine.build import built
 from seatrial.engine.bundle import (
@@ -79,6 +81,7 @@ def pack(
     )
     bundle = Bundle.write(run, manifest, packer.store)
     packer.remove_unused()
+    private_state.remove_oldest()
     return bundle
 
 
@@ -152,9 +155,9 @@ class _Packer:
             return replace(entry, mode=mode & ~stat.S_IRUSR)  # The replaying user will own it.
         if need is not Need.CONTENT or not stat.S_ISREG(status.st_mode):
             return entry
-        if path in self._withheld:
-            return replace(entry, kind="withheld")
         content = Path(path).read_bytes()
+        if path in self._withheld:
+            return replace(entry, kind="withheld", size=len(content), keyed_digest=private_state.keep(content))
         entry = replace(entry, size=len(content), content=digest_of(content), has_key=holds_key(Path(path), content))
         self._put(self.store / entry.content, content)
         self._stored[inode] = path

@@ -19,7 +19,7 @@ import msgspec
 
 from seatrial.engine.build import short_digest, source_digest
 from seatrial.engine.execution import ErrorExit, Execution
-from seatrial.engine.sharing import KEYED, keyed_digest
+from seatrial.private_state import KEYED, keyed_digest
 from seatrial.text.surrogates import decode_json, encode_json
 
 CHECKPOINT_NS: Final = 100_000_000  # A checkpoint is taken up to this long after its nominal time.

@@ -7,31 +7,30 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import hmac
 import os
 import re
-import secrets
 import site
 import stat
 import sys
-import tempfile
 from collections.abc import Iterable
-from contextlib import suppress
 from functools import cache
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
+from seatrial import private_state
 from seatrial.cache import cache_directory
+from seatrial.engine.repositories import Repository
 
 # The variables through which programs and libraries are found.
 INHERITED: Final = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "CLASSPATH", "JAVA_HOME", "NODE_PATH", "SEATRIAL_ETCD")
 PACKAGE: Final = Path(__file__).parents[1]
 INCLUDE: Final = "SEATRIAL_BUNDLE_INCLUDE"
-KEYED: Final = "keyed:"
 SYSTEM_FILES: Final = re.compile(r"/(usr|lib\w*|s?bin|opt|nix|snap|etc|var/lib)/")
 DISTRIBUTION_LIBRARIES: Final = re.compile(r"(/usr)?/lib\w*/")
 PACKAGE_FILES: Final = re.compile(r"/(site-packages|dist-packages|node_modules)/")
-CODE_FILES: Final = re.compile(r"\.(py|pyc|js|jar|class|rb|beam)$")
+CODE_FILES: Final = re.compile(r"\.(py|pyc|[cm]?js|wasm|jar|class|rb|beam)$")
+LIBRARY_DIRECTORY: Final = re.compile(r"lib\w*|share|pyvenv\.cfg")  # These are at the top of an installation.
 INSTALLATION: Final = re.compile(r"(?P<prefix>.*)/(s?bin|lib\w*)/[^/]+")
 SHARED_BY_APPLICATIONS: Final = (".config", ".local", ".local/share", ".cache")  # These are in the home directory.
 # These are withheld even from a checkout or an installation.
@@ -40,6 +39,7 @@ CREDENTIALS: Final = re.compile(
     | /(\.(netrc|pgpass|my\.cnf|npmrc|pypirc|git-credentials|vault-token|envrc|env(\.[^/]+)?))$
     | /credentials(\.json|\.toml)?$
     | /\.git/config$ | /\.m2/settings[^/]*\.xml$
+    | /seatrial/exact/digest-key$
     | ^/etc/(g?shadow|ssl/private/|ssh/ssh_host_)""",
     re.VERBOSE,
 )
@@ -57,7 +57,8 @@ class Sharing:
     """The rule for one run.
 
     Args:
-        own_paths: The files that describe the trial, and its directory. Their checkouts are shared.
+        own_paths: The files that describe the trial, and its directory. Their checkouts are shared, except for
+            private files.
         opened: The paths that the run has opened. The programs among them show where software is installed.
     """
 
@@ -69,17 +70,13 @@ class Sharing:
         # The second is the directories and repositories that hold the trial's files.
         self._checkouts = [root for path in own_paths for root in self._checkout_of(path.resolve())]
         # The third is installed software: Python, the programs that ran, and the entries of variables such as PATH.
-        python_directories: tuple[str | Path, ...] = (
-            sys.prefix,
-            sys.base_prefix,
-            site.getusersitepackages(),
-            PACKAGE,
-            cache_directory(),
-        )
-        prefixes = _installation_prefixes(opened)
-        self._installations = [Path(directory).resolve() for directory in python_directories]
-        self._installations += [Path(prefix).resolve() for prefix in prefixes]
+        self._own = [PACKAGE.resolve(), cache_directory().resolve()]
+        prefixes = (sys.prefix, sys.base_prefix, *_installation_prefixes(opened))
+        self._prefixes = {Path(prefix).resolve() for prefix in prefixes}
+        self._installations = [*self._own, *self._prefixes, Path(site.getusersitepackages()).resolve()]
         self._installations += [path for variable in INHERITED for path in _paths_in(variable)]
+        self._state = [root.resolve() for root in private_state.roots()]
+        self._repositories: dict[Path, Repository | None] = {}
 
     def _checkout_of(self, path: Path) -> list[Path]:
         """Return the roots that are shared with a trial's file: the path, its directory, and its git repository."""
@@ -108,13 +105,56 @@ class Sharing:
             return True
         if CREDENTIALS.search(name) or CREDENTIALS.search(str(path)):  # For a link, check both it and its target.
             return False
-        # No replay can do without these, so they are shared even if they hold a key. The bundle then names them.
-        if CODE_FILES.search(str(path)) or self._is_in(path, self._checkouts) or _is_program(str(path)):
-            return True
-        if not (PACKAGE_FILES.search(str(path)) or self._is_installed(path)):
+        if any(map(path.is_relative_to, self._state)):
             return False
-        content = _start_of(path, KEY_FILE_BYTES_MAX)
-        return not holds_key(path, content) or _came_with_wheel(path, content)
+        # No replay can do without these, so they are shared even if they hold a key. The bundle then names them.
+        if CODE_FILES.search(str(path)) or _is_program(str(path)):
+            return True
+        is_in_checkout = self._is_in(path, self._checkouts)
+        is_of_system = not is_in_checkout and self._is_of_system(path)
+        if not (
+            is_in_checkout or is_of_system or PACKAGE_FILES.search(str(path)) or self._is_in(path, self._installations)
+        ):
+            return False
+        content = _start_of(path, None if is_in_checkout else KEY_FILE_BYTES_MAX)
+        if holds_key(path, content):
+            return _came_with_wheel(path, content)
+        return is_of_system or not self._is_private(path)
+
+    def _is_private(self, path: Path) -> bool:
+        """Return whether Git ignores a file, or only its owner can read it. Libraries are often both."""
+        if not stat.S_ISREG(_mode_of(path)) or any(map(path.is_relative_to, self._own)):
+            return False
+        if self._is_library(path):
+            return _is_owners_only(path) and not _is_owners_only(path.parent)  # A umask of 077 closes both.
+        repository = self._repository_of(path.parent)
+        if repository and _is_owners_only(repository.root / ".git") and repository.tracks(path):
+            return False  # A umask of 077 has closed the whole checkout.
+        # The mode of a checkout itself does not count, because that of any temporary directory is 0700.
+        inner = takewhile(lambda parent: parent not in self._checkouts, path.parents)
+        directories = list(inner) if self._is_in(path, self._checkouts) else []
+        return any(map(_is_owners_only, (path, *directories))) or self._is_ignored(path)
+
+    def _is_library(self, path: Path) -> bool:
+        """A checkout with a directory `bin` is no installation, but a virtual environment or a build in it is one."""
+        return bool(PACKAGE_FILES.search(str(path))) or any(
+            LIBRARY_DIRECTORY.fullmatch(path.relative_to(prefix).parts[0])
+            and (self._is_ignored(prefix) or not self._is_in(prefix, self._checkouts))
+            for prefix in self._prefixes.intersection(path.parents)
+        )
+
+    def _is_ignored(self, path: Path) -> bool:
+        repository = self._repository_of(path.parent)
+        return repository is not None and repository.ignores(path)
+
+    def _repository_of(self, directory: Path) -> Repository | None:
+        """A repository of the whole home directory does not count, because it ignores nearly everything."""
+        if directory in (self._home, directory.parent):
+            return None
+        if directory not in self._repositories:
+            found = Repository(directory) if Repository.is_at(directory) else self._repository_of(directory.parent)
+            self._repositories[directory] = found
+        return self._repositories[directory]
 
     def _real_path(self, name: str) -> str:
         directory, file = os.path.split(name)
@@ -122,12 +162,10 @@ class Sharing:
             return os.path.realpath(name)
         return os.path.join(self._real_directory(directory), file)  # noqa: PTH118
 
-    def _is_installed(self, path: Path) -> bool:
-        """Return whether a file is a world-readable one of the system, or belongs to a program's installation."""
-        is_of_system = SYSTEM_FILES.match(str(path)) and not path.is_relative_to(self._home)
-        if is_of_system and _mode_of(path) & stat.S_IROTH:
-            return True
-        return self._is_in(path, self._installations)
+    def _is_of_system(self, path: Path) -> bool:
+        """Return whether a file is a world-readable one of the system."""
+        is_there = SYSTEM_FILES.match(str(path)) and not path.is_relative_to(self._home)
+        return bool(is_there and _mode_of(path) & stat.S_IROTH)
 
 
 def _installation_prefixes(opened: Iterable[str]) -> set[str]:
@@ -142,17 +180,6 @@ def _installation_prefixes(opened: Iterable[str]) -> set[str]:
     return prefixes
 
 
-def keyed_digest(content: bytes) -> str:
-    """Return a digest that only this user, on this host, can compare with a guess."""
-    path = cache_directory() / "exact" / "digest-key"
-    if not path.exists():
-        path.parent.mkdir(parents=True, exist_ok=True)
-        with tempfile.NamedTemporaryFile(dir=path.parent, buffering=0) as file, suppress(FileExistsError):
-            file.write(secrets.token_bytes(32))
-            path.hardlink_to(file.name)  # This fails if a concurrent run was first, whose key is then used.
-    return KEYED + hmac.new(path.read_bytes(), content, "sha256").hexdigest()[:16]
-
-
 def _paths_in(variable: str) -> list[Path]:
     return [Path(each).resolve() for each in os.environ.get(variable, "").split(os.pathsep) if each]
 
@@ -164,7 +191,12 @@ def _mode_of(path: Path) -> int:
         return 0
 
 
-def _start_of(path: Path, size: int) -> bytes:
+def _is_owners_only(path: Path) -> bool:
+    mode = _mode_of(path)
+    return not mode & (stat.S_IXGRP | stat.S_IXOTH if stat.S_ISDIR(mode) else stat.S_IRGRP | stat.S_IROTH)
+
+
+def _start_of(path: Path, size: int | None) -> bytes:
     if not stat.S_ISREG(_mode_of(path)) or not os.access(path, os.R_OK):
         return b""
     with path.open("rb") as file:

@@ -1,10 +1,10 @@
 """Stores one run of a command with its programs, so that it can be replayed and debugged after they are rebuilt.
 
-command.json       the command, its schedule and the digest of the execution
-environment.json   the values of its variables, which only their owner can read
-bundle/            the engine and the files that the run used
+command.json   the command, its schedule and the digest of the execution
+bundle/        the engine and the files that the run used
 
-Invariant: no other file of the directory holds the value of a variable.
+Invariant: the directory holds the value of no variable, except for `PLACES` and those that the caller has named. The
+others are in the user's private state.
 """
 
 from __future__ import annotations
@@ -17,16 +17,17 @@ import signal
 import subprocess
 import tempfile
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final, Literal, Self
+from typing import Annotated, Final, Literal, Self
 
 import msgspec
 
+from seatrial import private_state
 from seatrial.engine import bundle as bundles
-from seatrial.engine import packing, trust
+from seatrial.engine import layers, packing, trust
 from seatrial.engine.blocks.symbols import add_go_symbols
 from seatrial.engine.build import require_platform
 from seatrial.engine.bundle import ENGINE, Bundle
@@ -36,10 +37,15 @@ from seatrial.engine.execution import Execution, Settings
 from seatrial.engine.explanation import COMMAND_NODE, Explanation
 from seatrial.engine.inspector import CannotInspect, Inspector, gdb_command, inspecting
 from seatrial.engine.schedules import Hold, Schedule
-from seatrial.engine.sharing import Sharing
+from seatrial.engine.sharing import INHERITED, Sharing
+from seatrial.inputs.files import read_settings
+from seatrial.secret_names import is_secret_variable
+from seatrial.text.surrogates import decode_json
 
 RECORD: Final = "command.json"
-ENVIRONMENT: Final = "environment.json"
+# These variables lead to the files of the bundle, which lists those paths anyway.
+PLACES: Final = frozenset({*INHERITED, *layers.VARIABLES, "PWD", "CARGO_MANIFEST_DIR"})
+FILLER: Final = "_"
 QUIT_TIMEOUT_S: Final = 5
 
 
@@ -51,13 +57,25 @@ class RecordedSchedule(msgspec.Struct, frozen=True):
     surveys: bool = False
 
 
+class Variables(msgspec.Struct, frozen=True):
+    """The environment of a run, without its values.
+
+    Attributes:
+        keyed_digest: It finds the values in the private state.
+        lengths: The size of each value in bytes, in the order of the environment. It affects a program's addresses.
+    """
+
+    keyed_digest: str
+    lengths: dict[str, Annotated[int, msgspec.Meta(ge=0, le=1 << 21)]]
+
+
 class Record(msgspec.Struct, frozen=True, kw_only=True):
     """The content of command.json.
 
     `trust` hashes its encoding, so a new field of it or of its parts must default to `msgspec.UNSET`.
 
     Attributes:
-        command: It has no environment.
+        command: Its environment has only the variables whose values are stored.
         layers: The mounts of the bundle that were writable.
         tables: The directory of the tables of basic blocks.
         held: The process of each hold that took place.
@@ -75,11 +93,12 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     digest: str
     held: list[int]
     spin_places: list[Block] | msgspec.UnsetType = msgspec.UNSET
+    variables: Variables | msgspec.UnsetType = msgspec.UNSET
 
 
 @dataclass(frozen=True)
 class Stored:
-    """A stored run."""
+    """A stored run. Its `command` has the stored variables, or else this process's values of them."""
 
     record: Record
     command: Command
@@ -93,12 +112,12 @@ class Stored:
         schedule: Schedule,
         also: Schedule | None = None,
         *,
-        with_environment: bool = True,
+        public: Collection[str] = (),
     ) -> JustStored:
         """Run the command once more, and store that run in a directory. Raises CannotRunHere, OSError or ValueError.
 
         The bundle gets the files of the schedule `also` too. A failure may come before a test has opened all of its.
-        Unless `with_environment`, the caller writes the private file later.
+        `public` names variables whose values may be stored.
         """
         program = command.program()
         if failure := cannot_start(command, program):
@@ -110,6 +129,8 @@ class Stored:
             _, other = _run_with_paths(command, also, str(program))
             used.inputs += other.execution.inputs
             used.paths += other.execution.paths
+        shown = {name: value for name, value in command.environment.items() if name in PLACES or name in public}
+        lengths = {name: len(os.fsencode(value)) for name, value in command.environment.items()}
         directory.mkdir(parents=True, exist_ok=True)
         shutil.rmtree(directory / bundles.DIRECTORY, ignore_errors=True)
         packing.pack(
@@ -117,11 +138,11 @@ class Stored:
             used,
             command=command.arguments,
             shares=list(settings.mounts or ()),
-            variables=[],
+            variables=[name for name in command.environment if name not in shown],
             sharing=Sharing(map(Path, (command.directory, *command.writable)), used.inputs),
         )
         record = Record(
-            command=msgspec.structs.replace(command, environment={}),
+            command=msgspec.structs.replace(command, environment=shown),
             schedule=RecordedSchedule(schedule.seed, outcome.holds),
             program=str(program),
             layers=sorted(settings.layers),
@@ -131,9 +152,8 @@ class Stored:
             digest=outcome.digest,
             held=[held.process for held in outcome.execution.held],
             spin_places=list(outcome.spin_places) or msgspec.UNSET,
+            variables=Variables(keep_variables(command.environment), lengths),
         )
-        if with_environment:
-            write_privately(directory / ENVIRONMENT, json.dumps(command.environment))
         # Unlike msgspec, json allows arguments that are not UTF-8.
         (directory / RECORD).write_text(json.dumps(msgspec.to_builtins(record), indent=1) + "\n")
         stored = cls.open(directory)
@@ -146,19 +166,23 @@ class Stored:
 
     @classmethod
     def open(cls, directory: Path) -> Self:
-        """Read a stored run. Without its private file, it gets this process's environment. Raises ValueError."""
+        """Read a stored run. Raises ValueError."""
         path = directory / RECORD
         try:
             record = msgspec.convert(json.loads(path.read_bytes()), Record)
-            path = directory / ENVIRONMENT
-            environment = json.loads(path.read_bytes()) if os.access(path, os.R_OK) else dict(os.environ)
-            command = msgspec.structs.replace(record.command, environment=msgspec.convert(environment, dict[str, str]))
         except (OSError, ValueError, RecursionError, msgspec.ValidationError) as error:
             raise ValueError(f"cannot read {path}: {error}") from error
         bundle = Bundle.of_run(directory)
         if bundle is None:
             raise ValueError(f"{directory / bundles.DIRECTORY} is missing, and with it the stored program")
-        return cls(record, command, bundle)
+        environment = kept_variables(
+            record.variables.keyed_digest if record.variables else "", directory / "environment.json"
+        )
+        if environment is None:
+            available = dict(os.environ) | record.command.environment
+            names = record.variables.lengths if record.variables else available
+            environment = {name: available[name] for name in names if name in available}
+        return cls(record, msgspec.structs.replace(record.command, environment=environment), bundle)
 
     @property
     def schedule(self) -> Schedule:
@@ -169,9 +193,16 @@ class Stored:
         """Whether this user has stored it on this host. Otherwise, a replay runs foreign code."""
         return trust.is_own(self.bundle, self.record)
 
-    @property
-    def has_environment(self) -> bool:
-        return os.access(self.bundle.directory.with_name(ENVIRONMENT), os.R_OK)
+    def missing(self) -> list[str]:
+        """Return the withheld files that this host lacks, and as $NAME the variables that it lacks or that differ."""
+        names = sorted(self._fillers(), key=lambda name: not is_secret_variable(name))
+        return [*self.bundle.missing_files(), *(f"${name}" for name in names)]
+
+    def _fillers(self) -> dict[str, str]:
+        """Return a text of the right length for each value that is missing. A run that ignores it is then exact."""
+        lengths = self.record.variables.lengths if self.record.variables else {}
+        known = {name: len(os.fsencode(value)) for name, value in self.command.environment.items()}
+        return {name: FILLER * length for name, length in lengths.items() if known.get(name) != length}
 
     def replay(self, cancel: threading.Event | None = None) -> Outcome:
         """Repeat the run with the stored files. Raises CannotRunHere or ValueError."""
@@ -240,7 +271,11 @@ class Stored:
         return inspector.start_gdb(process, gdb_command(program, scratch / "root"), arguments)
 
     def _settings(self) -> Settings:
-        return self._with_stored_files(settings_of(self.command, self.schedule, self.record.program))
+        in_order = dict.fromkeys(self.record.variables.lengths if self.record.variables else (), "")
+        command = msgspec.structs.replace(
+            self.command, environment=in_order | self.command.environment | self._fillers()
+        )
+        return self._with_stored_files(settings_of(command, self.schedule, self.record.program))
 
     def _with_stored_files(self, settings: Settings) -> Settings:
         require_platform()
@@ -271,10 +306,23 @@ def _run_with_paths(command: Command, schedule: Schedule, program: str) -> tuple
         return settings, run_with(command, schedule, replace(settings, omits_paths=False))
 
 
-def write_privately(path: Path, text: str) -> None:
-    path.unlink(missing_ok=True)
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as file:  # noqa: PTH123
-        file.write(text)
+def keep_variables(variables: Mapping[str, str]) -> str:
+    """Keep variables in the private state, and return their keyed digest. Raises OSError."""
+    return private_state.keep(json.dumps(dict(variables)).encode())
+
+
+def kept_variables(keyed_digest: str, earlier_file: Path) -> dict[str, str] | None:
+    """Return the variables with a digest, or None if this user lacks them. Raises ValueError.
+
+    A failure that was stored without a digest has them in a file of its own directory, unless that was deleted.
+    """
+    path = private_state.find(keyed_digest) if keyed_digest else earlier_file
+    if path is None or not os.access(path, os.R_OK):
+        return None
+    try:
+        return decode_json(read_settings(path), dict[str, str])
+    except (OSError, msgspec.DecodeError) as error:
+        raise ValueError(f"cannot read {path}: {error}") from error
 
 
 @contextmanager

@@ -1,9 +1,9 @@
 """Stores a failure with what `run`, `debug` and `verify` need, and opens it again.
 
-A stored failure is a directory of the engine (`engine/stored`) with three more files: `stress-finding.json`,
-`output.txt`, and the private `build-environment.json`.
+A stored failure is a directory of the engine (`engine/stored`) with two more files: `stress-finding.json` and
+`output.txt`.
 
-Invariant: only the private files hold the values of inherited variables, and they are never in the scratch directory.
+Invariant: the values of inherited variables are kept only in the user's private state.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import shutil
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 from msgspec import structs
@@ -23,7 +23,7 @@ from msgspec import structs
 from seatrial.engine.bundle import replay_warning, uncontrolled_instruction
 from seatrial.engine.explanation import Explanation, HeldAt
 from seatrial.engine.schedules import Schedule, Where
-from seatrial.engine.stored import ENVIRONMENT, RECORD, Record, Stored, write_privately
+from seatrial.engine.stored import RECORD, Record, Stored, keep_variables, kept_variables
 from seatrial.errors import CannotRunHere
 from seatrial.exit_status import explain
 from seatrial.frames import Frame
@@ -43,7 +43,6 @@ from seatrial.stress.tracks import Inquiry, Kept
 from seatrial.text.surrogates import decode_json, encode_json
 
 OUTPUT: Final = "output.txt"
-BUILD_ENVIRONMENT: Final = "build-environment.json"
 STORED_MAX: Final = 20  # Each one holds a copy of its program. As many doubted failures are stored besides.
 
 
@@ -59,6 +58,7 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True):
         skipped: The number of those that it has skipped or expected to fail, if that is known.
         namesakes: The number of the passing tests of the case that its output has given the failing test's name.
         started: The tests and subtests of Go that had started in the failing run, and do not skip themselves.
+        variables: The keyed digest of the variables of the user's command.
     """
 
     arguments: tuple[str, ...]
@@ -75,19 +75,13 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True):
     subtest: str = ""
     namesakes: int = 0
     max_delay_ns: int = 0
+    variables: str = ""
 
 
 class FindingFile(msgspec.Struct, frozen=True, kw_only=True):
     format: int = FORMAT
     finding: Finding
     recipe: Recipe
-
-
-class _Unpublished(NamedTuple):
-    """The parts of a stored failure that stay in memory until it is published."""
-
-    recipe: Recipe
-    environment: Mapping[str, str]
 
 
 class Store:
@@ -99,7 +93,7 @@ class Store:
         self._environment = environment
         self._numbers = itertools.count(1)
         self._numbers_by_standing = {standing: itertools.count(1) for standing in Standing}
-        self._unpublished: dict[str, _Unpublished] = {}
+        self._unpublished: dict[str, Recipe] = {}
 
     def keep(self, inquiry: Inquiry, standing: Standing) -> Kept:
         """Name the places of a failure, and store its run. This may be called from several threads."""
@@ -114,14 +108,17 @@ class Store:
             command = track.runner.command_until(hangs.limit_to_store(track.runner, run, track.durations))
             # `verify` runs the stored program under new schedules, so it also needs the files of one that passes.
             also = track.passing.schedule if track.passing else None
-            stored = Stored.create(directory, command, run.schedule, also, with_environment=False)
+            typed = command_in(self._recipe.directory, self._recipe.arguments, {}).environment
+            public = [name for name, value in typed.items() if command.environment.get(name) == value]
+            stored = Stored.create(directory, command, run.schedule, also, public=public)
             if track.runner.read(stored.schedule, stored.outcome).failure_of(suspect.identity) is None:
                 note = "it did not fail again when it was stored; a file that it reads may have changed"
                 return replace(kept, notes=(note,))
             (directory / OUTPUT).write_bytes(stored.outcome.output)
+            variables = keep_variables(self._environment)
         except (OSError, ValueError, CannotRunHere) as error:
             return replace(kept, notes=(f"it could not be stored: {error}",))
-        self._unpublished[str(directory)] = _Unpublished(self._recipe_of(inquiry), command.environment)
+        self._unpublished[str(directory)] = structs.replace(self._recipe_of(inquiry), variables=variables)
         warning = replay_warning(stored.outcome.execution.coverage.interpreters, uncontrolled_instruction())
         return replace(kept, directory=directory, notes=(warning,) if warning else ())
 
@@ -153,10 +150,8 @@ class Store:
     def _publish(self, finding: Finding, directory: Path) -> Finding:
         if not finding.directory:
             return finding
-        recipe, environment = self._unpublished[finding.directory]
+        recipe = self._unpublished[finding.directory]
         shutil.move(finding.directory, directory)
-        write_privately(directory / ENVIRONMENT, json.dumps(environment))
-        write_privately(directory / BUILD_ENVIRONMENT, json.dumps(dict(self._environment)))
         moved = structs.replace(finding, directory=str(directory))
         content = FindingFile(finding=moved, recipe=recipe)
         (directory / FINDING).write_bytes(encode_json(content) + b"\n")
@@ -269,12 +264,8 @@ class StoredFailure:
         return command_in(directory, self.recipe.arguments, variables)
 
     def build_environment(self) -> dict[str, str]:
-        """Return the variables of the user's command, or none if their file was deleted. Raises ValueError."""
-        path = self.directory / BUILD_ENVIRONMENT
-        try:
-            return decode_json(read_settings(path), dict[str, str]) if os.access(path, os.R_OK) else {}
-        except msgspec.DecodeError as error:
-            raise ValueError(f"cannot read {path}: {error}") from error
+        """Return the variables of the user's command, or none if they were not kept here. Raises ValueError."""
+        return kept_variables(self.recipe.variables, self.directory / "build-environment.json") or {}
 
 
 def _upgraded(content: FindingFile) -> FindingFile:

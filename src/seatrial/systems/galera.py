@@ -14,7 +14,7 @@ from typing import Any
 
 import pymysql
 
-from seatrial.api import Client, Driver, Failed, Node, NotReady, Service, Status
+from seatrial.api import Client, Driver, Failed, Node, NotReady, Service, Status, password
 
 # The consistency level that Seatrial expects at each isolation level. Galera's manual does not promise snapshot
 # isolation, and SERIALIZABLE applies only within one node.
@@ -29,7 +29,14 @@ ROLLED_BACK = {
     1213,
 }  # The error codes of a failed COMMIT: "record has changed", and deadlock, which includes a failed certification.
 UNAVAILABLE = {1047, 1053, 1205, 1213, 1317, 1927}  # The error codes of a node that cannot serve at the moment.
-URLS = {"DATABASE_URL": "mysql://root@{primary}/trial", "JDBC_DATABASE_URL": "jdbc:mariadb://{primary}/trial?user=root"}
+URLS = {
+    "DATABASE_URL": "mysql://root:{password}@{primary}/trial",
+    "JDBC_DATABASE_URL": "jdbc:mariadb://{primary}/trial?user=root&password={password}",
+}
+# Each node runs this at its start, without replicating it. The hash does not reveal the password.
+ACCOUNT = """SET SESSION wsrep_on = OFF;
+GRANT ALL ON *.* TO root@'%' IDENTIFIED BY PASSWORD '*{hash}' WITH GRANT OPTION;
+"""
 SETTINGS = {
     "loose_innodb_snapshot_isolation": "ON",  # The default since MariaDB 11.6.2.
     "innodb_flush_log_at_trx_commit": 1,
@@ -42,7 +49,6 @@ SETTINGS = {
     "innodb_log_file_size": "8M",
     "innodb_lock_wait_timeout": 1,
     "skip_name_resolve": 1,
-    "skip_grant_tables": 1,
     "socket": "../socket",
 }
 # A new view must be given longer than the suspicion of a silent node takes. Otherwise a majority can lose its quorum.
@@ -81,7 +87,7 @@ if [ "$(cat "$PWD.role")" = bootstrap ]; then
     fi
     set -- "$@" --wsrep-new-cluster
 fi
-exec mariadbd "$@" "$provider" ${at:+--wsrep-start-position=$at}
+exec mariadbd "$@" "$provider" --init-file="$PWD/account.sql" ${at:+--wsrep-start-position=$at}
 """
 )
 # A separate thread pool, because queries to a paused node would exhaust asyncio's small default pool.
@@ -97,7 +103,9 @@ def text_of(file: Path) -> str:
 def connect(node: Node, timeout: float) -> Any:
     host, port = node.address("sql")
     timeouts = {"connect_timeout": timeout, "read_timeout": timeout}
-    return pymysql.connect(host=host, port=port, user="root", autocommit=True, ssl_disabled=True, **timeouts)
+    return pymysql.connect(
+        host=host, port=port, user="root", password=password(), autocommit=True, ssl_disabled=True, **timeouts
+    )
 
 
 async def query(node: Node, *statements: str) -> Any:
@@ -257,6 +265,8 @@ class Galera(Driver):
         }
         lines = [f'{name} = "{value}"' for name, value in settings.items()]
         (node.directory / "my.cnf").write_text("\n".join(["[mysqld]", *lines, ""]))
+        hashed = hashlib.sha1(hashlib.sha1(password().encode()).digest()).hexdigest().upper()
+        (node.directory / "account.sql").write_text(ACCOUNT.format(hash=hashed))
 
     def start(self, node: Node) -> list[object]:
         self.directories[node.id] = node.directory

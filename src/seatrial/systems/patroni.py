@@ -11,24 +11,28 @@ from typing import Any
 
 import httpx
 
-from seatrial.api import Companion, Node, NotReady
+from seatrial.api import Companion, Node, NotReady, password
 from seatrial.systems.documented import FAILOVERS, lost_in
-from seatrial.systems.postgres import ENTER, SETTINGS, Postgres
+from seatrial.systems.postgres import ACCESS, ENTER, SETTINGS, Postgres
 from seatrial.systems.versions import too_old
 
 VERSION = "4.1.5"
 SHORT_LEASES = "3.1.2"  # the last release that accepts a leader lease (`ttl`) under 20 s
+ENCRYPTION = {"password_encryption": "scram-sha-256"}  # the default since PostgreSQL 14
+LOGINS = ("SUPERUSER", "REPLICATION", "RESTAPI")
 # Patroni silently ignores unknown PostgreSQL settings, so the start script checks their names first.
+# It also writes the password to a file, which has no name here, so that it stays out of the data directory.
 START = f"""{ENTER}
 for name; do
     postgres --describe-config | cut -f1 | grep -qixF -- "$name" || {{ echo "unknown option: $name" >&2; exit 64; }}
 done
+pgpass=$(mktemp); exec 9<> "$pgpass"; rm "$pgpass"; export PATRONI_POSTGRESQL_PGPASS=/proc/$$/fd/9
 exec "$PROGRAM" patroni.yml
 """
 
 
 async def request(node: Node, method: str, path: str, **arguments: Any) -> httpx.Response:
-    async with httpx.AsyncClient(trust_env=False, verify=False, timeout=30) as http:
+    async with httpx.AsyncClient(trust_env=False, verify=False, timeout=30, auth=("postgres", password())) as http:
         return (await http.request(method, f"http://{node.address('rest')}{path}", **arguments)).raise_for_status()
 
 
@@ -80,30 +84,33 @@ class Patroni(Postgres):
             "retry_timeout": (self.ttl - 1) // 2,
             "synchronous_mode": self.synchronous != "off",
             "synchronous_mode_strict": self.synchronous == "strict" and len(node.peers) > 1,
-            "postgresql": {"use_pg_rewind": True, "parameters": {**SETTINGS, **self.options}},
+            "postgresql": {"use_pg_rewind": True, "parameters": {**SETTINGS, **ENCRYPTION, **self.options}},
         }
         settings = {
             "scope": "trial",
             "name": f"n{node.id}",
             "restapi": {"listen": str(node.address("rest")), "connect_address": str(node.peer(node.id, "rest"))},
             "etcd3": {"host": str(node.address("etcd_client")), "use_proxies": True},  # Use only the local member.
-            "bootstrap": {"dcs": cluster, "initdb": [{"locale": "C"}, {"encoding": "UTF8"}, {"wal-segsize": "1"}]},
+            "bootstrap": {
+                "dcs": cluster,
+                "initdb": [{"locale": "C"}, {"encoding": "UTF8"}, {"wal-segsize": "1"}, {"auth": "scram-sha-256"}],
+            },
             "postgresql": {
                 "listen": str(node.address("peer")),
                 "connect_address": str(node.peer(node.id)),
                 "data_dir": str(node.directory / "cluster"),
-                "pgpass": str(node.directory / "pgpass"),
                 "basebackup": {"checkpoint": "fast"},
                 "remove_data_directory_on_rewind_failure": True,
-                "pg_hba": ["host all,replication all all trust"],
-                "authentication": {"superuser": {"username": "postgres"}, "replication": {"username": "postgres"}},
+                "pg_hba": [ACCESS],
             },
             "watchdog": {"mode": "off"},
         }
         (node.directory / "patroni.yml").write_text(json.dumps(settings, indent=1))
 
     def environment(self, node: Node) -> dict[str, str]:
-        return {"HOME": str(node.directory), "PROGRAM": self.program}
+        users = {f"PATRONI_{login}_USERNAME": "postgres" for login in LOGINS}
+        passwords = {f"PATRONI_{login}_PASSWORD": password() for login in LOGINS}
+        return {"HOME": str(node.directory), "PROGRAM": self.program, **users, **passwords}
 
     def start(self, node: Node) -> list[object]:
         return ["sh", "-c", START, "patroni", node.directory, self.initdb() or "initdb", *self.options]

@@ -12,7 +12,7 @@ from typing import Any
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from seatrial.api import Client, Driver, Failed, Node, Service, Status
+from seatrial.api import Client, Driver, Failed, Node, Service, Status, password
 from seatrial.systems.documented import CRASHES, POWER, lost_in
 from seatrial.systems.versions import is_before, too_old
 
@@ -24,12 +24,14 @@ GUARANTEES = {  # The consistency level that PostgreSQL documents for each isola
     "read-uncommitted": "read-committed",
 }
 LOGIN = "user=postgres dbname=postgres sslmode=disable gssencmode=disable connect_timeout=2"
+ACCESS = "host all,replication all all scram-sha-256"
 URLS = {
-    "DATABASE_URL": "postgresql://postgres@{primary}/postgres",
-    "JDBC_DATABASE_URL": "jdbc:postgresql://{primary}/postgres?user=postgres",
+    "DATABASE_URL": "postgresql://postgres:{password}@{primary}/postgres",
+    "JDBC_DATABASE_URL": "jdbc:postgresql://{primary}/postgres?user=postgres&password={password}",
     "PGHOST": "{primary_host}",
     "PGPORT": "{primary_port}",
     "PGUSER": "postgres",
+    "PGPASSWORD": "{password}",
     "PGDATABASE": "postgres",
     "PGSSLMODE": "disable",
 }
@@ -67,14 +69,19 @@ WHERE current_setting('synchronous_commit') = 'off'
 # Debian's wrappers in /usr/bin may select another version, so all programs are taken from the directory of initdb.
 ENTER = 'set -e; cd "$1"; PATH=$(dirname "$(readlink -f "$(command -v "$2")")"):$PATH; shift 2'
 # The data directory gets its name only when it is complete, so a node that is killed during set-up starts over.
+# A standby takes the password from its environment. With --write-recovery-conf, it would be in the data directory.
 START = f"""{ENTER}; primary=$1; shift
 if [ ! -d cluster ]; then
     rm -rf new
     if [ -z "$primary" ]; then
-        initdb --auth=trust --username=postgres --locale=C --encoding=UTF8 --wal-segsize=1 --pgdata=new
-        echo 'host all,replication all all trust' >> new/pg_hba.conf
+        echo "$PGPASSWORD" | initdb --auth=scram-sha-256 --username=postgres --pwfile=/dev/stdin \\
+            --locale=C --encoding=UTF8 --wal-segsize=1 --pgdata=new
+        echo '{ACCESS}' >> new/pg_hba.conf
     else
-        until pg_basebackup --write-recovery-conf --checkpoint=fast --dbname="$primary" --pgdata=new; do sleep 0.2; done
+        until pg_basebackup --checkpoint=fast --dbname="$primary" --pgdata=new; do sleep 0.2; done
+        echo "primary_conninfo = '$primary'" >> new/postgresql.auto.conf
+        touch new/standby.signal
+        sync new/postgresql.auto.conf new/standby.signal new
     fi
     mv new cluster
     sync . cluster/pg_hba.conf
@@ -92,7 +99,7 @@ def settings_for(version: str | None) -> dict[str, str]:
 
 def dsn(*nodes: Node) -> str:
     hosts, ports = zip(*(node.address("peer") for node in nodes), strict=True)
-    return f"host={','.join(hosts)} port={','.join(map(str, ports))} {LOGIN}"
+    return f"host={','.join(hosts)} port={','.join(map(str, ports))} {LOGIN} password={password()}"
 
 
 async def query(node: Node, statement: str) -> Any:
@@ -271,6 +278,9 @@ class Postgres(Driver):
         if self.server_version:
             return {"conda": {f"postgresql={self.server_version}": "initdb"}}
         return {"debian": {"postgresql": "initdb"}, "conda": {"postgresql": "initdb"}}
+
+    def environment(self, node: Node) -> dict[str, str]:
+        return {"PGPASSWORD": password()}
 
     def start(self, node: Node) -> list[object]:
         own, primary = node.address("peer"), node.peers[PRIMARY]

@@ -12,7 +12,7 @@ from typing import Any
 import aio_pika
 from aio_pika.exceptions import PublishError
 
-from seatrial.api import Address, Client, Driver, Failed, Node, NotReady, Service, Status
+from seatrial.api import Address, Client, Driver, Failed, Node, NotReady, Service, Status, password, password_file
 from seatrial.systems.documented import POWER, lost_in
 from seatrial.systems.versions import is_before, too_old
 
@@ -38,6 +38,10 @@ export EMU=beam PROGNAME=erl ROOTDIR="$erlang" BINDIR="$(echo "$erlang"/erts-*/b
 export PATH="$BINDIR:$PATH" RABBITMQ_HOME ERL_LIBS="$RABBITMQ_HOME/plugins"
 exec erlexec "$@"
 """
+# In rabbitmq.conf, the password would be part of the data directory.
+SET_PASSWORD = (
+    'application:set_env(rabbit, default_pass, list_to_binary(os:getenv("GUEST_PASSWORD")), [{persistent, true}]).'
+)
 # Each node answers one line per connection about its replica of the queue. A command-line tool would start a whole
 # Erlang VM for each request.
 CONTROL = """spawn(fun() ->
@@ -140,7 +144,7 @@ class RabbitMq(Driver):
     program = "rabbitmq-server"
     version_command = ("sh", "-c", VERSION, program)
     ports = {"peer": 25672, "client": 5672, "leader": 25673}
-    service = Service("client", {"AMQP_URL": "amqp://guest:guest@{primary}/"})
+    service = Service("client", {"AMQP_URL": "amqp://guest:{password}@{primary}/"})
     failover_time = 6
     client_ports = ("client", "leader")
     links = "per_destination"  # Erlang addresses a node by host, so all nodes share one port number.
@@ -198,7 +202,8 @@ class RabbitMq(Driver):
 
     def environment(self, node: Node) -> dict[str, str]:
         variables = {
-            "HOME": node.directory,
+            "HOME": password_file(".erlang.cookie").parent,  # Anyone who has the cookie can run code.
+            "GUEST_PASSWORD": password(),
             "RABBITMQ_NODENAME": f"rabbit@n{node.id}",
             "RABBITMQ_MNESIA_BASE": node.directory / "mnesia",
             "RABBITMQ_LOG_BASE": node.directory / "log",
@@ -214,7 +219,7 @@ class RabbitMq(Driver):
             *("sh", "-c", START, self.program, "-noinput", "-boot", "start_sasl", "+W", "w"),
             # No busy waiting, since several nodes share this host.
             *("+S", "1:1", "+sbwt", "none", "+sbwtdcpu", "none", "+sbwtdio", "none"),
-            *("-sname", f"rabbit@n{node.id}", "-setcookie", "seatrial"),
+            *("-sname", f"rabbit@n{node.id}"),
             *("-start_epmd", "false", "-erl_epmd_port", peer.port),  # the port is known, so epmd is not needed
             # From 3.13 on, peer discovery starts a temporary VM, which inherits this variable.
             *("-env", "ERL_AFLAGS", f"+S 1:1 -start_epmd false -erl_epmd_port {peer.port} -dist_listen false"),
@@ -223,7 +228,8 @@ class RabbitMq(Driver):
             *("net_ticktime", 4, "prevent_overlapping_partitions", "false", "-aten", "poll_interval", 1000),
             # The option can also be "none".
             *("-ra", "wal_sync_method", self.options.get("wal_sync_method", "datasync")),
-            *("-syslog", "logger", "[]", "-syslog", "syslog_error_logger", "false", "-s", "rabbit", "boot"),
+            *("-syslog", "logger", "[]", "-syslog", "syslog_error_logger", "false"),
+            *("-eval", SET_PASSWORD, "-s", "rabbit", "boot"),
             *("-eval", CONTROL.replace("PORT", str(leader.port)).replace("IP", comma(leader))),
         ]
 
@@ -292,7 +298,7 @@ def release_of(driver: Driver) -> list[int]:
 
 
 def url_of(node: Node) -> str:
-    return f"amqp://guest:guest@{node.address('client')}/?heartbeat={HEARTBEAT_S}"
+    return f"amqp://guest:{password()}@{node.address('client')}/?heartbeat={HEARTBEAT_S}"
 
 
 async def ask_replica(node: Node, request: str) -> str:

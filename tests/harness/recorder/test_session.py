@@ -86,13 +86,17 @@ def test_a_planted_mistake_is_found_from_a_recording_shrunk_and_verified(tmp_pat
     assert (verified.returncode, "FIXED" in verified.stdout) == (0, True), verified.stdout
 
 
-def test_an_earlier_recording_is_kept_if_no_request_arrives(tmp_path):
+def test_an_earlier_recording_is_replaced_only_on_request_and_only_by_requests(tmp_path):
     shutil.copytree(ORDERS, tmp_path, dirs_exist_ok=True)
     (tmp_path / "orders.toml").rename(tmp_path / "store.toml")
     (tmp_path / "requests.jsonl").write_text("earlier")
-    done = seatrial(tmp_path, *UP, "--", "true")
+    refused = seatrial(tmp_path, *UP, "--", sys.executable, "smoke.py")
+    assert (refused.returncode, "pass --replace-recording" in refused.stdout) == (64, True)
+    done = seatrial(tmp_path, *UP, "--replace-recording", "--", "true")
     assert "no request was recorded" in done.stdout
     assert [(path.name, path.read_text()) for path in tmp_path.glob("requests*")] == [("requests.jsonl", "earlier")]
+    seatrial(tmp_path, *UP, "--replace-recording", "--", sys.executable, "smoke.py")
+    assert "seatrial-recording" in (tmp_path / "requests.jsonl").read_text()
 
 
 def test_a_named_system_cannot_be_recorded(tmp_path):

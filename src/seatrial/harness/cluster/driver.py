@@ -79,7 +79,7 @@ class Service:
         port: The name of the port that they use. It may also be a port between nodes.
         variables: Environment variable -> connection string, the main one first. `{primary}` stands for one address
             that follows the leader, and `{nodes}` for the addresses of all nodes, separated by commas.
-            `{primary_host}` and `{primary_port}` are the parts of `{primary}`.
+            `{primary_host}` and `{primary_port}` are the parts of `{primary}`, and `{password}` is `password()`.
         protocol: "postgres", "mysql" or "redis" enables the faults of single commits.
     """
 

@@ -17,6 +17,8 @@ from typing import Final
 
 import msgspec
 
+from seatrial import private_state
+from seatrial.engine.sharing import Sharing
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.inputs import plugins
@@ -27,14 +29,20 @@ COPY_BYTES_MAX: Final = 64 << 20
 
 
 def copy_code(subject: Subject, directory: Path) -> Subject:
-    """Copy the user's files into a finding's directory, and return a subject that names them relative to it."""
+    """Copy the user's files into a finding's directory, and return a subject that names them relative to it.
+
+    A file that is private, or that needs a private one beside it, stays where it is.
+    """
     places: dict[Path, Path] = {}  # Files from different directories may have the same name.
 
     def copy(file: Path) -> Path | None:
         if not file.is_file() or str(file.parent) in os.get_exec_path():
             return None
+        sources = [file, *_companions(file)]
+        if not all(map(Sharing(sources, ()).allows, map(str, sources))):
+            return None
         place = places.setdefault(file.parent, Path(CODE, str(len(places) or "")))
-        for source in (file, *_companions(file)):
+        for source in sources:
             if source.stat().st_size <= COPY_BYTES_MAX:
                 (copied := directory / place / source.relative_to(file.parent)).parent.mkdir(
                     parents=True, exist_ok=True
@@ -65,15 +73,13 @@ def _record(manifest: bytes, directory: Path) -> Path:
     for path in sorted((directory / CODE).rglob("*")):
         if path.is_file() and "__pycache__" not in path.parts:
             digest.update(os.fsencode(path.relative_to(directory)) + b"\0" + hashlib.sha256(path.read_bytes()).digest())
-    state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
-    return state / "seatrial" / "explorations" / digest.hexdigest()
+    return private_state.directory("explorations") / digest.hexdigest()
 
 
 def remember(manifest: bytes, directory: Path, subject: Subject) -> None:
     """Record that this user's exploration of `subject` wrote `manifest`, and the code in `directory`."""
-    with suppress(OSError, RuntimeError):  # Without a writable home directory, a replay requires --allow-code.
-        (record := _record(manifest, directory)).parent.mkdir(0o700, parents=True, exist_ok=True)
-        record.write_bytes(encode_json(subject.with_absolute_paths()))
+    with suppress(OSError, RuntimeError):  # Without a writable directory, a replay requires --allow-code.
+        _record(manifest, directory).write_bytes(encode_json(subject.with_absolute_paths()))
 
 
 def trusted(manifest: bytes, directory: Path, stored: Subject, *, allow_code: bool) -> Subject:

@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from seatrial import private_state
 from seatrial.harness.environments.local.nodes import clean_environment
 from seatrial.harness.environments.local.persistence import Operation, Tree, mask_path
 from seatrial.harness.explore import damage, embedded_host, ledger, private_home, standalone_client
@@ -34,6 +35,7 @@ from seatrial.harness.explore.registers import Registers
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.inputs import plugins
+from seatrial.secret_names import LENGTH_MIN, is_secret_variable
 
 SCRIPT: Final = "reproduce.sh"
 LOG: Final = "reproduce.log"
@@ -263,7 +265,7 @@ class Script:
         log = max(re.split(r"\d+|\$DATA", finding["last_log_line"]), key=len)
         return {
             "command": [moved.get(str(Path(word).resolve()), word) if word else word for word in argv],
-            "environment": launch.environment,
+            "environment": {name: _without_secrets(value) for name, value in launch.environment.items()},
             "protocol": self._protocol,
             "http": launch.http,
             "timeout": round(self._result.timeout / (1 if self._protocol else 2), 1),  # Else it is always awaited.
@@ -277,6 +279,14 @@ class Script:
             "requests": [*reads, *map(fields, requests_of(state, len(earlier)))] if self._protocol else [],
             "writes": {"data": writes(state.steps), "before": writes(earlier)},
         }
+
+
+def _without_secrets(text: str) -> str:
+    """Replace the values that a driver has taken from the user's variables by ${NAME}, which the client fills in."""
+    for name, value in (os.environ | {"SEATRIAL_PASSWORD": private_state.password()}).items():
+        if len(value) >= LENGTH_MIN and (value == text or is_secret_variable(name)):
+            text = text.replace(value, f"${{{name}}}")
+    return text
 
 
 def _fresh_private(*, saved: bool) -> str:

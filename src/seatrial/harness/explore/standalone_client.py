@@ -13,6 +13,7 @@ import contextlib
 import http.client
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -26,6 +27,15 @@ NO_SUCH_KEY = 20
 OTHER_FAILURE = 3
 
 
+def filled(text: str) -> str:
+    """Replace each ${NAME} by the value of that variable, which a finding does not store."""
+    for name in re.findall(r"\$\{(\w+)\}", text):
+        if name not in os.environ:
+            print(f"this host must supply ${name}", file=sys.stderr)
+        text = text.replace(f"${{{name}}}", os.environ.get(name, os.urandom(16).hex()))
+    return text
+
+
 class Store:
     """A running store. It speaks JSON lines on stdin and stdout, or HTTP, or a protocol that this script does not."""
 
@@ -33,7 +43,7 @@ class Store:
         self.case = case
         command = [word.replace("$DATA", data) for word in case["command"]]
         command[0] = shutil.which(command[0]) or Path(command[0]).name
-        added = {name: value.replace("$DATA", data) for name, value in case["environment"].items()}
+        added = {name: filled(value.replace("$DATA", data)) for name, value in case["environment"].items()}
         with Path(f"{data}.log").open("wb") as log:
             output: Any = subprocess.PIPE if case["protocol"] == "lines" else log
             pipes: Any = {"stdin": subprocess.PIPE, "stdout": output, "stderr": log, "bufsize": 0}

@@ -1,27 +1,28 @@
-"""Removes credentials from a recorded message. They are recognized by the name of their header, parameter or field."""
+"""Removes credentials from a recorded message. They are recognized by their names, or as values of variables."""
 
 from __future__ import annotations
 
+import os
 import re
 from base64 import b64decode
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, quote, quote_plus
 
 from seatrial.harness.operations.recorded import http_values
 from seatrial.harness.operations.recorded.file import REDACTED
 from seatrial.harness.operations.recorded.http_logins import PARAMETER
-from seatrial.harness.operations.recorded.http_values import Value
+from seatrial.harness.operations.recorded.http_values import MEMBER, SEGMENT, Value
 from seatrial.harness.recorder.logins import Pairs
+from seatrial.history import Json
+from seatrial.secret_names import SECRET_NAME, is_secret_variable, secrets_in
 
-_SECRET: Final = re.compile(
-    r"passw|passphrase|\b(?:pass|pwd|sig|auth)\b|secret(?!ar[iy])|credential|(?:api|access|private)[_-]?key|authoriz"
-    r"|cookie|signature|jwt|(?<!page)(?<!page[_-])(?<!next)(?<!next[_-])(?<!continuation)(?<!continuation[_-])"
-    r"(?!(?<=max[_-])tokens|(?<=max)tokens|(?<=separator)tokens|(?<=separator[_-])tokens)token(?!i[sz](?:er|ation))",
-    re.IGNORECASE,
-)
+# These may also name data. A short value counts as that, and so does one from a path or from the server.
+_DOUBTFUL_FIELD: Final = re.compile(r"(?:php|j)?sess(?:ion)?[_-]?(?:id|key)?|sid", re.IGNORECASE)
+_DOUBTFUL_PARAMETER: Final = "key"
+DOUBTFUL_LENGTH_MIN: Final = 12
 _SECRET_HEADER: Final = re.compile(r"auth(?!ors?\b)|session")
 # Any other header that ends in "-key" is taken for a credential.
 _KEY_OF_DATA: Final = re.compile(
@@ -31,7 +32,7 @@ _KEY_OF_DATA: Final = re.compile(
 _LOGIN_IN_URL: Final = re.compile(r"(:\\?/\\?/|%3A%2F%2F)[^\s/\"]{1,300}(@|%40)", re.IGNORECASE)
 # A named value in any text: in a part of a multipart form, or after "=", ":" or an XML tag.
 _NAMED_VALUE: Final = re.compile(
-    rf"((?:{_SECRET.pattern})[\w.-]{{0,50}}+"
+    rf"((?:{SECRET_NAME.pattern})[\w.-]{{0,50}}+"
     r"""(?:"(?:\r\n[^\r\n]{1,200}+){0,5}\r\n\r\n|["']? ?[=:>] ?["']?))([^\s&<"'][^&<"'\r\n]*)""",
     re.IGNORECASE,
 )
@@ -46,7 +47,14 @@ class Credentials:
         headers: The names of the request headers that were omitted.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, variables: Mapping[str, str] = os.environ) -> None:
+        self._of_variables = secrets_in(variables)
+        distinct = filter(_is_distinct, self._of_variables)
+        spellings = {
+            one for value in distinct for one in (value, quote(value), quote(value, safe=""), quote_plus(value))
+        }
+        self._anywhere = sorted(spellings, key=len, reverse=True)  # These are removed even from a longer text.
+        self._data: set[int] = set()  # the hashes of the values of paths and responses
         self.headers: set[str] = set()
         self._values: set[str] = set()
         self._in_headers: set[str] = set()  # Even a plain word among these is removed where it is a whole value.
@@ -68,12 +76,20 @@ class Credentials:
 
     def in_path(self, path: str) -> str:
         resource, mark, query = _without_logins(path).partition("?")
-        segments = [http_values.in_segment(segment, self._replacement) for segment in resource.split("/")]
-        return "/".join(segments) + mark + http_values.in_query(query, self._replacement)
+        segments = [http_values.in_segment(segment, self._in_segment) for segment in resource.split("/")]
+        return self._without_variables("/".join(segments) + mark + http_values.in_query(query, self._in_query))
 
-    def in_body(self, body: str) -> str:
-        body = http_values.in_body(_without_logins(body), self._replacement, covers=_is_secret)
+    def in_body(self, body: str, *, is_response: bool = False) -> str:
+        paired = set(_paired_secrets(http_values.json_or_none(body))) if '"value"' in body.lower() else set()
+        replacement = partial(self._in_field, paired, is_response)
+        body = http_values.in_body(_without_logins(body), replacement, covers=_is_secret)
         return self.without_known(body) if http_values.is_json(body) else self._in_text(body)
+
+    def in_bytes(self, content: bytes) -> bytes:
+        """Overwrite the values of secret variables. The length stays, because a binary format may have stored it."""
+        for secret in map(os.fsencode, self._anywhere):
+            content = content.replace(secret, REDACTED.encode().ljust(len(secret), b"_"))
+        return content
 
     def without_known(self, text: str) -> str:
         """Remove each word that is known as a credential by now."""
@@ -84,28 +100,73 @@ class Credentials:
             self._learn(found[2])
             return found[1] + REDACTED
 
-        return self.without_known(_NAMED_VALUE.sub(redacted, text))
+        return self.without_known(_NAMED_VALUE.sub(redacted, self._without_variables(text)))
 
-    def _replacement(self, value: Value) -> str | None:
-        is_named = bool(value.text) and _is_secret(value.name)
+    def _without_variables(self, text: str) -> str:
+        for secret in self._anywhere:
+            text = text.replace(secret, REDACTED)
+        return text
+
+    def _in_segment(self, value: Value) -> str | None:
+        self._data.add(hash(value.text))
+        return self._replacement(value)
+
+    def _in_query(self, value: Value) -> str | None:
+        is_doubtful = value.name == _DOUBTFUL_PARAMETER or bool(_DOUBTFUL_FIELD.fullmatch(value.name))
+        return self._replacement(value, is_named=is_doubtful and not self._is_data(value.text))
+
+    def _in_field(self, paired: set[str], is_response: bool, value: Value) -> str | None:
+        if is_response and len(value.text) >= DOUBTFUL_LENGTH_MIN:
+            self._data.add(hash(value.text))
+        is_paired = value.name.lower() == "value" and value.text in paired
+        is_session = bool(_DOUBTFUL_FIELD.fullmatch(value.name)) and not self._is_data(value.text)
+        return self._replacement(value, is_named=is_paired or (is_session and not value.is_number))
+
+    def _is_data(self, text: str) -> bool:
+        return len(text) < DOUBTFUL_LENGTH_MIN or hash(text) in self._data
+
+    def _replacement(self, value: Value, *, is_named: bool = False) -> str | None:
+        is_named = bool(value.text) and (is_named or _is_secret(value.name))
+        # A password such as "postgres" may also be the name of a field or a resource.
+        is_of_variable = value.text in self._of_variables and value.name not in (MEMBER, SEGMENT)
+        is_known = is_of_variable or value.text in self._in_headers
         if value.is_number:  # It becomes a string, so that the text remains JSON.
-            return f'"{REDACTED}"' if is_named or value.text in self._in_headers else None
+            return f'"{REDACTED}"' if is_named or is_known else None
         if is_named:
             self._learn(value.text)
             return REDACTED
-        is_known = value.text in self._values or value.text in self._in_headers
+        is_known = is_known or value.text in self._values or any(secret in value.text for secret in self._anywhere)
         return REDACTED if is_known or _NAMED_VALUE.search(value.text) else None
 
     def _learn(self, value: str) -> None:
-        """A short value, a number or a plain word may also be ordinary data."""
-        is_word = value.isalpha() and len(value) < 2 * len(REDACTED)
-        if len(value) >= len(REDACTED) and not (is_word or value.replace(".", "").isdecimal()):
+        if _is_distinct(value):
             self._values.add(value)
+
+
+def _is_distinct(value: str) -> bool:
+    """A short value, a number or a plain word may also be ordinary data."""
+    is_word = value.isalpha() and len(value) < 2 * len(REDACTED)
+    return len(value) >= len(REDACTED) and not (is_word or value.replace(".", "").isdecimal())
+
+
+def _paired_secrets(body: Json) -> Iterator[str]:
+    """Yield the values of objects such as {"name": "DB_PASSWORD", "value": "x"}. A `key` must look like a variable."""
+    parts = [body]
+    for part in parts:  # The list grows meanwhile.
+        if isinstance(part, list):
+            parts += part
+        elif isinstance(part, dict):
+            parts += part.values()
+            fields = {name.lower(): str(value) for name, value in part.items() if isinstance(value, str | int)}
+            name = fields.get("name") or fields.get("key", "")
+            is_variable = name.isupper() and is_secret_variable(name)
+            if "value" in fields and (is_variable or _is_secret(fields.get("name", ""))):
+                yield fields["value"]
 
 
 @lru_cache(maxsize=256)
 def _is_secret(name: str) -> bool:
-    return bool(_SECRET.search(name))
+    return bool(SECRET_NAME.search(name))
 
 
 @lru_cache(maxsize=256)

@@ -107,7 +107,7 @@ class HttpRows:
             is_cut=body.is_cut,
             status=response.head.status_code,
             response_headers=dict(credentials.in_headers(returned)),
-            response=credentials.in_body(answer),
+            response=credentials.in_body(answer, is_response=True),
             ms=round((time.monotonic() - request.began_s) * 1000),
             altered=(*(one for one, applies in alterations.items() if applies), *filter(None, [body.alteration])),
             opens_session=opened,
@@ -121,7 +121,11 @@ class HttpRows:
         if max(len(request.body), len(content)) > MESSAGE_BYTES_MAX:
             return _Body(is_cut=True)
         if (text := _text(content)) is None:
-            return _Body(binary=bytes(request.body))
+            if (cleaned := self.credentials.in_bytes(content)) == content:
+                return _Body(binary=bytes(request.body))
+            return (
+                _Body(binary=cleaned, alteration=Alteration.REDACTED) if content == request.body else _Body(is_cut=True)
+            )
         if content == request.body:
             return _Body(self.credentials.in_body(text))
         alteration = Alteration.RECOMPRESSED if request.encoding().lower() in ENCODERS else Alteration.DECOMPRESSED

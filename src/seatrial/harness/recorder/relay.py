@@ -55,7 +55,7 @@ class Recorder:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """Write the file during the block. It replaces an earlier one only if it has a request. Raises OSError."""
+        """Write the file during the block. It is written only if it has a request. Raises OSError."""
         with tempfile.TemporaryFile() as file:
             file.write(line_of_row(Header(FORMAT, VERSION, "resp" if self._keys else "http")))
             writer = asyncio.create_task(self._write(file.write))
@@ -95,7 +95,8 @@ class Recorder:
             answered = await self._answered.get()
             if isinstance(answered, Performed):
                 assert self._keys is not None
-                line = line_of_row(await self._keys.row_of(answered))
+                words = [self.credentials.in_bytes(word) for word in answered.words]
+                line = line_of_row(await self._keys.row_of(answered._replace(words=words)))
             else:
                 line = line_of_row(answered)
             room -= len(line)

@@ -47,7 +47,7 @@ class RecordingSession:
     system: SystemFile
 
     @classmethod
-    def of(cls, path: Path, system_name: str) -> RecordingSession:
+    def of(cls, path: Path, system_name: str, *, may_replace: bool = False) -> RecordingSession:
         """Raises ValueError if the system cannot be recorded."""
         file = Path(system_name)
         if file.suffix != ".toml":
@@ -56,6 +56,8 @@ class RecordingSession:
             raise ValueError(f"--record {path}: give the name of a new file in an existing directory")
         if obstacle := obstacle_to_output(path):
             raise ValueError(f"--record {path}: {obstacle}")
+        if can_be_read_back(path) and path.stat().st_size and not may_replace:
+            raise ValueError(f"--record {path}: the file exists; give another name, or pass --replace-recording")
         system, problems, _ = load(file, needs_peer=True)
         if not (problems or system.speaks_resp or str(system.endpoints.get("http")).startswith("http://")):
             raise ValueError(

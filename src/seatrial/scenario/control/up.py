@@ -95,6 +95,7 @@ class UpOptions:
         command: A command to run against the cluster.
         applications: The shell commands of the application's programs, which run as long as the cluster.
         record: The file in which to record the requests of clients.
+        replaces_recording: Whether that file may exist.
         test: The name of the test that owns the cluster. A crash is then left to `POST /verify`, and an end without
             that request counts as a failure.
         installs: Whether to run the `install` command of the system's file first.
@@ -122,6 +123,7 @@ class UpOptions:
     command: Sequence[str] = ()
     applications: Sequence[str] = ()
     record: Path | None = None
+    replaces_recording: bool = False
     test: str = ""
     installs: bool = False
     tracks_writes: bool | None = None
@@ -209,7 +211,9 @@ async def _live(options: UpOptions, ending: Ending) -> int:
     seed = secrets.randbits(32) if options.seed is None else options.seed
     start_guard = await _install(options) if options.installs else nullcontext
     trial = _trial(replace(options, faults=of_nodes, seed=seed))
-    session = options.record and RecordingSession.of(options.record, options.system)
+    session = options.record and RecordingSession.of(
+        options.record, options.system, may_replace=options.replaces_recording
+    )
     listening = listen(options.control, options.token, "--control")
     runs = options.out or (options.directory or Path()) / "runs"
     cluster_seed = seed if options.faults else options.seed or 0

@@ -87,6 +87,7 @@ class ComposeCluster(ProjectCluster):
 
     async def close(self) -> None:
         async with AsyncExitStack() as stack:
+            stack.callback(self._volumes.remove_private_copies)
             stack.push_async_callback(self._access.close)
             stack.push_async_callback(self.templates.close)
             await super().close()

@@ -1,10 +1,12 @@
 """Places the mounts of a project's services in the run directory.
 
-Invariant: no container can write to the user's files. A writable bind mount is a private copy.
+Invariant: no container can write to the user's files. A writable bind mount is a private copy, from which the
+user's private files are removed at the end. Secrets and configs are never in the run directory.
 """
 
 from __future__ import annotations
 
+import filecmp
 import hashlib
 import os
 import shutil
@@ -15,9 +17,11 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
+from seatrial.engine.sharing import Sharing
 from seatrial.harness.drivers.compose.layout import ComposeLayout
 from seatrial.harness.drivers.compose.service import Mount
-from seatrial.harness.environments.containers.container import ServiceContainer, volume_of
+from seatrial.harness.drivers.packages.installer import announce
+from seatrial.harness.environments.containers.container import ServiceContainer, volume_of, write_secret
 from seatrial.harness.output.rundir import RunDirectory
 
 COPY_BYTES_MAX: Final = 4 << 30
@@ -32,6 +36,7 @@ class Volumes:
         self._services = driver.services
         self._directories = directories
         self._run = run.root
+        self._sources: dict[Path, Path] = {}  # by the path of the copy
 
     def mounted_in(self, container: ServiceContainer, name: str) -> ServiceContainer:
         """Prepare a service's mounts, and return its container with them. Raises OSError or ValueError."""
@@ -44,7 +49,8 @@ class Volumes:
             if mount.type == "tmpfs":
                 tmpfs.append(mount.target)
             elif mount.type == "content":
-                read_only[mount.target] = str(self._write(name, mount))
+                identity = self._directories[name] / _file_name(mount.target)
+                read_only[mount.target] = str(write_secret(identity, mount.source, mount.mode & 0o777))
             elif self._is_input(mount):
                 read_only[mount.target] = mount.source
             else:
@@ -86,15 +92,8 @@ class Volumes:
                 return volume_of(self._directories[owner], writers[owner])
         return self._run / "volumes" / _file_name(mount.source)
 
-    def _write(self, name: str, mount: Mount) -> Path:
-        file = self._directories[name].with_name("contents") / _file_name(mount.target)
-        file.parent.mkdir(0o700, parents=True, exist_ok=True)
-        file.unlink(missing_ok=True)
-        file.write_text(mount.source, encoding="utf-8")
-        file.chmod(mount.mode & 0o777)
-        return file
-
     def _copy(self, source: Path, copy: Path) -> None:
+        self._sources[copy] = source
         if os.path.lexists(copy) or not source.exists():
             return
         copy.parent.mkdir(parents=True, exist_ok=True)
@@ -109,6 +108,18 @@ class Volumes:
         except shutil.Error as error:
             raise ValueError(f"{source} cannot be copied: {error.args[0][0][2]}") from error
         partial.rename(copy)
+
+    def remove_private_copies(self) -> None:
+        """Delete the copies of the user's private files, unless a service has changed them. They are then its data."""
+        for copy, source in self._sources.items():
+            sharing = Sharing([source], ())
+            for file in [copy] if copy.is_file() else _files_below(copy):
+                original = source / file.relative_to(copy)
+                try:
+                    if _is_unchanged(file, original) and not sharing.allows(str(original)):
+                        file.unlink()
+                except OSError as error:
+                    announce(f"warning: the run directory may hold a copy of {original}: {error.strerror}")
 
     def _require_small(self, source: Path) -> None:
         size = source.stat().st_size
@@ -130,6 +141,16 @@ class Volumes:
         if not path.is_dir() or path.samefile(self._run):
             return False
         return not (RunDirectory(path).trial.exists() and RunDirectory(path).history.exists())
+
+
+def _files_below(directory: Path) -> list[Path]:
+    """A service may have replaced any directory by a link, which is not followed."""
+    walked = () if directory.is_symlink() else os.walk(directory)
+    return [Path(parent, name) for parent, _, names in walked for name in names]
+
+
+def _is_unchanged(copy: Path, original: Path) -> bool:
+    return not copy.is_symlink() and copy.is_file() and original.is_file() and filecmp.cmp(copy, original)
 
 
 def _is_empty(source: Path) -> bool:

@@ -6,6 +6,7 @@ other changes are in an overlay beside that directory, and last until the data d
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import shutil
@@ -18,6 +19,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from seatrial import private_state
 from seatrial.harness.cluster.driver import Container
 from seatrial.harness.environments.containers import enter
 from seatrial.harness.environments.containers.accounts import Account, account_of, group_id, switched_to, volume_owner
@@ -111,7 +113,7 @@ def create_command(
         hostname=container.hostname,
         argv=argv,
         directory=working_dir,
-        environment=variables,
+        environment_file=str(write_secret(state / "environment", json.dumps(variables))),
         homes={str(account.uid): account.home for account in (user, service_user)},
         mounts=sorted(listed),
         user=(user.uid, user.gid),
@@ -126,6 +128,16 @@ def create_command(
     )
     (state / SPEC).write_text(json.dumps(spec._asdict()))
     return join_command(directory, ())
+
+
+def write_secret(name: Path, text: str, mode: int = 0o600) -> Path:
+    """Write a file that a container needs but that no result may hold. `name` identifies it. Raises OSError."""
+    file = private_state.process_directory() / hashlib.sha256(os.fsencode(name.absolute())).hexdigest()
+    new = file.with_suffix(".new")  # A command may be joining the container.
+    new.unlink(missing_ok=True)
+    new.write_text(text, encoding="utf-8")
+    new.chmod(mode)
+    return new.replace(file)
 
 
 def join_command(directory: Path, command: Sequence[str]) -> list[str]:

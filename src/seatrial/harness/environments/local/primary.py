@@ -16,6 +16,7 @@ from seatrial.harness.cluster.ports import claim_for_clients, split_address
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.proxy.client import ProxyError
 from seatrial.lifetimes.cancellation import cancel_and_wait
+from seatrial.private_state import password
 
 POLL_S: Final = 0.5
 PROXY: Final = "primary"
@@ -44,6 +45,8 @@ async def connection_strings(cluster: ProcessCluster) -> AsyncIterator[dict[str,
         return
     addresses = {node: cluster.addresses(node).clients[service.port] for node in cluster.nodes}
     strings = {name: text.replace("{nodes}", ",".join(addresses.values())) for name, text in service.variables.items()}
+    if any("{password}" in text for text in strings.values()):
+        strings = {name: text.replace("{password}", password()) for name, text in strings.items()}
     if not any("{primary" in text for text in strings.values()):
         yield strings
         return

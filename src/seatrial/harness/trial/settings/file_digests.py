@@ -11,7 +11,8 @@ import re
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from seatrial.engine.sharing import ELF, KEYED, keyed_digest
+from seatrial.engine.sharing import ELF
+from seatrial.private_state import KEYED, keyed_digest
 
 _INTERPRETER_DIRECTORY: Final = re.compile(rb"\A#! *\S*/")  # An installer writes its own location into a script.
 _WITHOUT_KEY: Final = f"{KEYED}none"

@@ -38,12 +38,14 @@ def main(file: str, *command: str) -> NoReturn:
     for descriptor in map(int, os.listdir("/proc/self/fd")):
         os.closerange(max(3, descriptor), descriptor + 1)
     try:
-        _exit_with(_join(spec, command) if command else _create(spec))
+        with open(spec.environment_file, encoding="utf-8") as opened:
+            environment = json.load(opened)
+        _exit_with(_join(spec, command, environment) if command else _create(spec, environment))
     except (OSError, ValueError) as error:
         _fail(f"cannot {'join' if command else 'create'} the container: {error}")
 
 
-def _create(spec: Spec) -> int:
+def _create(spec: Spec, environment: dict[str, str]) -> int:
     _enter([os.open(path, os.O_RDONLY) for path in reversed(spec.network)])
     for name, value in spec.sysctls.items():
         try:
@@ -59,7 +61,7 @@ def _create(spec: Spec) -> int:
     if not (first := os.fork()):
         outside.close()
         output.redirect()
-        _be_first(spec, users, inside)
+        _be_first(spec, environment, users, inside)
     inside.close()
     if outside.recv(1):
         users.write_maps(first)
@@ -72,7 +74,7 @@ def _create(spec: Spec) -> int:
     return SIGNALLED - status if spec.has_init and SIGNALLED < status <= SIGNALLED + signal.SIGTERM else status
 
 
-def _be_first(spec: Spec, users: Users, monitor: _socket.socket) -> NoReturn:
+def _be_first(spec: Spec, environment: dict[str, str], users: Users, monitor: _socket.socket) -> NoReturn:
     call("unshare", syscalls.NEW_MOUNTS)
     enter_root(spec, users)
     if not spec.has_input:
@@ -87,7 +89,7 @@ def _be_first(spec: Spec, users: Users, monitor: _socket.socket) -> NoReturn:
     if spec.has_init and (command := os.fork()):
         _reap(command)
     users.become()
-    _execute(spec, spec.argv)
+    _execute(spec, spec.argv, environment)
 
 
 def _reap(command: int) -> NoReturn:
@@ -102,7 +104,7 @@ def _reap(command: int) -> NoReturn:
     os._exit(status if status >= 0 else SIGNALLED - status)
 
 
-def _join(spec: Spec, command: Sequence[str]) -> int:
+def _join(spec: Spec, command: Sequence[str], environment: dict[str, str]) -> int:
     # A container cannot end until its commands are reaped. So their monitor survives a kill of this process group.
     caller = syscalls.open_pidfd(os.getpid())
     if monitor := os.fork():
@@ -129,8 +131,8 @@ def _join(spec: Spec, command: Sequence[str]) -> int:
     os.chdir(spec.directory)
     users.become()
     # Older SDKs would truncate the file of the container's first process.
-    spec.environment[ASSERTIONS] = os.environ.get(ASSERTIONS, os.devnull)
-    return _execute(spec, command)
+    environment[ASSERTIONS] = os.environ.get(ASSERTIONS, os.devnull)
+    return _execute(spec, command, environment)
 
 
 def _enter(namespaces: Sequence[int]) -> None:
@@ -139,7 +141,7 @@ def _enter(namespaces: Sequence[int]) -> None:
         os.close(descriptor)
 
 
-def _execute(spec: Spec, argv: Sequence[str]) -> NoReturn:
+def _execute(spec: Spec, argv: Sequence[str], environment: dict[str, str]) -> NoReturn:
     call("prctl", SET_PARENT_DEATH_SIGNAL, signal.SIGKILL, 0, 0, 0)
     for name, wanted in spec.limits.items():
         kind = getattr(resource, f"RLIMIT_{name.upper()}")
@@ -150,7 +152,7 @@ def _execute(spec: Spec, argv: Sequence[str]) -> NoReturn:
         signal.signal(number, signal.SIG_DFL)  # The program would inherit that they are ignored.
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     try:
-        os.execvpe(argv[0], list(argv), {"HOME": spec.homes[str(os.getuid())], **spec.environment})
+        os.execvpe(argv[0], list(argv), {"HOME": spec.homes[str(os.getuid())], **environment})
     except OSError as error:
         _fail(f"cannot start {argv[0]} in the container: {error.strerror}")
 

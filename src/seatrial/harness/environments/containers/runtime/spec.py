@@ -16,7 +16,7 @@ class Spec(NamedTuple):
     hostname: str
     argv: list[str]
     directory: str
-    environment: dict[str, str]
+    environment_file: str  # The variables as JSON. They may be secret, so they are not in the run directory.
     homes: dict[str, str]  # The default of HOME for each user ID that the command may start with.
     mounts: list[tuple[str, str, bool]]  # (target, source, whether it is read-only); without a source, a tmpfs
     user: tuple[int, int]  # The user and group with which the command starts.

@@ -27,7 +27,7 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.checkers.problems import Signature
 from seatrial.checkers.stops import unspecified
 from seatrial.engine import messages
-from seatrial.engine.bundle import Bundle, replay_warning, uncontrolled_instruction
+from seatrial.engine.bundle import Bundle, describe_missing, replay_warning, uncontrolled_instruction
 from seatrial.engine.coverage import Block, Coverage
 from seatrial.engine.execution import SPIN_S, WORK_DIRECTORY, ErrorExit, Execution, Settings
 from seatrial.engine.launcher import BundleLauncher, Launcher
@@ -324,6 +324,9 @@ def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[s
     exact = ExactRun(prepared, run, console)
     if exact.bundle is not None:
         console.notice("replaying the programs in the bundle; --no-bundle runs this host's instead")
+        unset = [f"${name}" for name in exact.bundle.manifest.variables if name not in os.environ]
+        if missing := describe_missing([*exact.bundle.missing_files(), *unset]):
+            console.notice(f"private files and variables are not stored, so {missing}")
     with tempfile.NamedTemporaryFile(prefix="seatrial-capture-") as file, templates.kept():
         capture = Path(file.name)
         execution = exact.execute(capture=capture, capture_bytes=messages.EXCERPT_BYTES)
