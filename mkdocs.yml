@@ -78,6 +78,7 @@ nav:
       - reference/output.md
       - reference/checklist.md
       - reference/stress-result.md
+      - reference/private-data.md
       - reference/signatures.md
       - reference/faults.md
       - reference/episodes.md

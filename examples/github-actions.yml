@@ -30,9 +30,6 @@ jobs:
           if-no-files-found: ignore
       # Any other tests, under many orders of their threads.
       - run: seatrial stress --out stressed -- cargo test --lib
-      # These files hold the values of the job's environment variables.
-      - if: failure()
-        run: test ! -d stressed || find stressed -name '*environment.json' -delete
       - if: failure()
         uses: actions/upload-artifact@v7
         with:

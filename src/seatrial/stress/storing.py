@@ -38,6 +38,7 @@ from seatrial.stress.result import FORMAT, Finding, Phase, Place, ShownHold, Str
 from seatrial.stress.runs import Reader, Rules
 from seatrial.stress.sources import source_at
 from seatrial.stress.suites.discovery import command_in
+from seatrial.stress.suites.go_tests import without_result_cache
 from seatrial.stress.suites.model import Invocation
 from seatrial.stress.tracks import Inquiry, Kept
 from seatrial.text.surrogates import decode_json, encode_json
@@ -108,9 +109,9 @@ class Store:
             command = track.runner.command_until(hangs.limit_to_store(track.runner, run, track.durations))
             # `verify` runs the stored program under new schedules, so it also needs the files of one that passes.
             also = track.passing.schedule if track.passing else None
-            typed = command_in(self._recipe.directory, self._recipe.arguments, {}).environment
-            public = [name for name, value in typed.items() if command.environment.get(name) == value]
-            stored = Stored.create(directory, command, run.schedule, also, public=public)
+            stored = Stored.create(
+                directory, command, run.schedule, also, public=self._public_among(command.environment)
+            )
             if track.runner.read(stored.schedule, stored.outcome).failure_of(suspect.identity) is None:
                 note = "it did not fail again when it was stored; a file that it reads may have changed"
                 return replace(kept, notes=(note,))
@@ -121,6 +122,11 @@ class Store:
         self._unpublished[str(directory)] = structs.replace(self._recipe_of(inquiry), variables=variables)
         warning = replay_warning(stored.outcome.execution.coverage.interpreters, uncontrolled_instruction())
         return replace(kept, directory=directory, notes=(warning,) if warning else ())
+
+    def _public_among(self, variables: Mapping[str, str]) -> list[str]:
+        """Return the names of the variables whose values come from the command line, or from Seatrial itself."""
+        uninherited = without_result_cache(command_in(self._recipe.directory, self._recipe.arguments, {}))
+        return [name for name, value in uninherited.environment.items() if variables.get(name) == value]
 
     def _recipe_of(self, inquiry: Inquiry) -> Recipe:
         _, track, suspect = inquiry
