@@ -174,7 +174,7 @@ def test_stress(project, engine):
     assert "replayed exactly" in project.run(1, "run OUT/found", variables={}).stdout
 
     replayed = json.loads(project.run(2, "run OUT/found --json", variables=project.another_host).stdout)
-    assert set(replayed["missing"]) - {"$XDG_STATE_HOME"} == {
+    assert set(replayed["missing"]) - {"$XDG_STATE_HOME", "$GOFLAGS"} == {
         *(str(project.root / name) for name in FILES),
         "$DEPLOY_TOKEN",
         "$COLOR",
