@@ -21,12 +21,12 @@ SHORT_LEASES = "3.1.2"  # the last release that accepts a leader lease (`ttl`) u
 ENCRYPTION = {"password_encryption": "scram-sha-256"}  # the default since PostgreSQL 14
 LOGINS = ("SUPERUSER", "REPLICATION", "RESTAPI")
 # Patroni silently ignores unknown PostgreSQL settings, so the start script checks their names first.
-# It also writes the password to a file, which has no name here, so that it stays out of the data directory.
+# It also writes the password to `pgpass`. That is a link to a deleted file, so the data directory does not hold it.
 START = f"""{ENTER}
 for name; do
     postgres --describe-config | cut -f1 | grep -qixF -- "$name" || {{ echo "unknown option: $name" >&2; exit 64; }}
 done
-pgpass=$(mktemp); exec 9<> "$pgpass"; rm "$pgpass"; export PATRONI_POSTGRESQL_PGPASS=/proc/$$/fd/9
+pgpass=$(mktemp); exec 9<> "$pgpass"; rm "$pgpass"; ln -sfn /proc/$$/fd/9 pgpass
 exec "$PROGRAM" patroni.yml
 """
 
@@ -99,6 +99,7 @@ class Patroni(Postgres):
                 "listen": str(node.address("peer")),
                 "connect_address": str(node.peer(node.id)),
                 "data_dir": str(node.directory / "cluster"),
+                "pgpass": str(node.directory / "pgpass"),
                 "basebackup": {"checkpoint": "fast"},
                 "remove_data_directory_on_rewind_failure": True,
                 "pg_hba": [ACCESS],
