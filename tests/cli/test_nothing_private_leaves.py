@@ -206,19 +206,21 @@ def test_a_run_under_the_engine(project, engine):
     [
         f"run {TRIAL} --env local",
         "search --system store.toml --env local --faults kill --fail-fast --time-limit 60s --jobs 1 --seed 1",
-        "explore --system store.toml --faults kill --operations 2 --jobs 1",
+        "explore --system store.toml --faults kill --operations 3 --jobs 1",
     ],
     ids=lambda command: command.split()[0],
 )
 def test_real_processes(command, project):
+    # A driver may pass a secret on to its nodes under another name.
+    (project.root / "store.toml").write_text(f'{SYSTEM}environment.LOGIN = "me:{VARIABLES["DEPLOY_TOKEN"]}"\n')
     project.run(1, f"{command} --out OUT")
     assert leaks_in(project.out) == []
 
 
 def test_a_failed_test(project):
     (project.root / "test_store.py").write_text("async def test_fails(cluster):\n    assert not cluster.nodes\n")
-    project.run(1, "--cluster-env=local --cluster-system=store.toml test_store.py", program=warm.PYTEST)
-    assert leaks_in(project.root / "runs") == []
+    project.run(1, "--cluster-env=local --cluster-system=store.toml --cluster-directory=OUT", program=warm.PYTEST)
+    assert leaks_in(project.out) == []
 
 
 @pytest.mark.external
