@@ -66,8 +66,7 @@ def check_command(
         return _check_run(run, json, allow_code, consistency, report, time_limit_s, memory_limit_bytes, verbose)
     is_model_chosen, model = model is not None, model or "kv"
     test = RunDirectory(path) if run is None and (path / "verdict.json").is_file() else None
-    warnings: list[str] = []
-    events, stored = 0, None
+    stored = None
     try:
         known, named = by_model(model), model_named(model)
         if consistency is not None:
@@ -90,8 +89,6 @@ def check_command(
                 else load(path, named.operations, needs_invocations=named.needs_invocations, ignore=ignore)
             )
             stored = _with_end_of_run(stored, origin, ignores=bool(ignore)) if is_of_run else stored
-            warnings = [*stored.warnings, *([f"it is cut off: {stored.cut_off}"] if stored.cut_off else [])]
-            events = stored.whole.events if stored.whole else len(stored.ops)
             parts, level = _as_in_run(run, stored, known, allow_code) if run else ([stored], None)
             check = partial(judge, model=model, consistency=consistency or level, initial=start, durability=durability)
             check = partial(check, seconds_max=time_limit_s, memory_bytes_max=memory_limit_bytes)
@@ -105,6 +102,17 @@ def check_command(
         verdict = Verdict(checker=known.name, validity=Validity.UNKNOWN, reason=reason)
     except (OSError, UnreadableHistory) as error:
         return _unreadable(path, error, json=json)
+    return _present(path, stored, verdict, report, json=json, verbose=verbose)
+
+
+def _present(
+    path: Path, stored: StoredHistory | None, verdict: Verdict, report: Path | None, *, json: bool, verbose: bool
+) -> int:
+    """Print the verdict on a history file, write its report, and return the exit status."""
+    events, warnings = 0, []
+    if stored is not None:
+        events = stored.whole.events if stored.whole else len(stored.ops)
+        warnings = [*stored.warnings, *([f"it is cut off: {stored.cut_off}"] if stored.cut_off else [])]
     for warning in warnings:
         print(printable_line(f"seatrial: {path}: {warning}"), file=sys.stderr)
     if merge([verdict]) is not verdict.validity:  # the only checker had nothing to examine

@@ -95,6 +95,16 @@ def debug(
     return debug_command(run_directory, options)
 
 
+_Durability = Annotated[
+    bool,
+    Option("--durability", help="Require that each key's last read has every acknowledged write, like a final one."),
+]
+_Ignore = Annotated[
+    list[str] | None,
+    Option(help="Leave out an operation or a field that the model does not know, such as commit. Repeatable."),
+]
+
+
 def check(
     history: Annotated[Path, Argument(help="A history file or a run directory. Jepsen's formats are supported.")],
     *,
@@ -129,16 +139,8 @@ def check(
     initial: Annotated[
         str | None, Option(help="The value that registers or counters start with, or the total of a bank, as JSON.")
     ] = None,
-    durability: Annotated[
-        bool,
-        Option(
-            "--durability", help="Require that each key's last read has every acknowledged write, like a final one."
-        ),
-    ] = False,
-    ignore: Annotated[
-        list[str] | None,
-        Option(help="Leave out an operation or a field that the model does not know, such as commit. Repeatable."),
-    ] = None,
+    durability: _Durability = False,
+    ignore: _Ignore = None,
     verbose: Verbose = False,
     json: Json = False,
 ) -> int:
