@@ -1,4 +1,4 @@
-"""A probe is a recorded run that precedes all trials, and nothing that happens to it is a finding."""
+"""A probe is a recorded run that precedes all trials, and is itself no finding."""
 
 import pytest
 from msgspec import structs
@@ -29,19 +29,28 @@ def pool_of(tmp_path, workloads, system=None, **options):
     return pool
 
 
-@pytest.mark.parametrize(("crashes", "probes", "deletions"), [(False, 1, "if-supported"), (True, 2, "never")])
-@pytest.mark.parametrize("system", [None, "own"], ids=["file", "named"])
-def test_a_deletion_is_probed_once_for_all_workers(system, crashes, probes, deletions, tmp_path):
+@pytest.mark.parametrize(
+    ("system", "anomaly", "probes", "deletions", "validity"),
+    [
+        (None, "", 1, "if-supported", "VALID"),
+        ("own", "", 1, "if-supported", "VALID"),
+        (None, "nonlinearizable", 2, "never", "VALID"),
+        (None, "process-crashed", 2, "if-supported", "INVALID"),
+    ],
+)
+def test_a_deletion_is_probed_once_and_only_its_crash_is_a_finding(
+    system, anomaly, probes, deletions, validity, tmp_path
+):
     def rule(trial, kinds):
-        return [Signature("process-crashed")] * (crashes and trial.deletions == "always")
+        return [Signature(anomaly)] if anomaly and trial.deletions in ("always", "if-supported") else []
 
-    result = search_in(
-        tmp_path / "out", pool_of(tmp_path, ("kv",), system, rule=rule), budget_s=10, fixed=["workloads"]
-    )
+    pool = pool_of(tmp_path, ("kv",), system, rule=rule)
+    result = search_in(tmp_path / "out", pool, budget_s=1, fixed=["workloads"], fails_fast=True)
     runs = ran_in(tmp_path / "out")
     assert [ran.purpose == Probe() for ran in runs] == [True] * probes + [False] * (len(runs) - probes)
     assert {ran.trial.deletions for ran in runs if isinstance(ran.purpose, Item)} == {deletions}
-    assert result.validity == "VALID" and not list(tmp_path.rglob("seed-*"))
+    assert result.validity == validity
+    assert all("supports_deletion = false" in finding.scenario for finding in result.findings)
 
 
 def test_a_system_without_keys_gets_only_its_other_workloads(tmp_path):

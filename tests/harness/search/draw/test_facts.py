@@ -40,10 +40,10 @@ def test_the_pace_is_watched_until_the_engine_has_run_many_trials_and_again_afte
 
 def facts_of(root, rng, problems):
     """Search a generated system that has these problems in every run."""
-    failover_s, deletion, is_slow = rng.choice([0.0, 0.5, 7.0]), rng.choice(["works", "crashes"]), rng.chance(0.3)
+    failover_s, deletion, is_slow = rng.choice([0.0, 0.5, 7.0]), rng.choice(["works", "damages"]), rng.chance(0.3)
 
     def rule(trial, kinds):
-        return problems + [Signature("process-crashed")] * (trial.deletions == "always" and deletion == "crashes")
+        return problems + [Signature("invisible-write")] * (trial.deletions == "always" and deletion == "damages")
 
     def spoils(job, run):
         if is_slow and job.trial.runs_in.has_engine:

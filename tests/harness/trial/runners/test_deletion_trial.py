@@ -1,4 +1,4 @@
-"""A search deletes keys only if a separate cluster has done so. The corpus has the stores that a deletion breaks."""
+"""A trial deletes keys only if a separate cluster has done so. The corpus has the stores that a deletion crashes."""
 
 import json
 import sys
@@ -15,7 +15,7 @@ REFUSAL = "self.reply(405)"
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize(
-    ("on_delete", "deletes"), [("file.unlink(missing_ok=True); self.reply(200)", True), ("sys.exit(3)", False)]
+    ("on_delete", "deletes"), [("file.unlink(missing_ok=True); self.reply(200)", True), (REFUSAL, False)]
 )
 def test_the_trial_deletes_keys_or_says_that_it_did_not(on_delete, deletes, tmp_path):
     (tmp_path / "server.py").write_text(SERVER.read_text().replace(REFUSAL, on_delete))

@@ -14,6 +14,7 @@ from typing import Final, Literal
 from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY, AUDIT
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.trial.runners.deletion_trial import CRASHES
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.facts import Fact, Source, Topic
 from seatrial.harness.trial.settings.model import Trial
@@ -58,7 +59,7 @@ class Facts:
     def leave_engine(self, reason: str) -> None:
         """A deletion that failed under the engine may have failed because of it, so that is asked again."""
         self.learn(Fact.observed(Topic.ENGINE, False, reason))
-        if self.deletions == "never":
+        if self.deletions == "never" or self.crashes_at_deletion:
             del self._known[Topic.DELETIONS]
 
     def add_trial(self, trial: Trial, summary: RunSummary, *, is_usual_size: bool = True) -> None:
@@ -119,6 +120,10 @@ class Facts:
         if fact is None or fact.source is not Source.OBSERVED:
             return None
         return "if-supported" if fact.value else "never"
+
+    @property
+    def crashes_at_deletion(self) -> bool:
+        return self._value_of(Topic.DELETIONS) == CRASHES
 
     @property
     def unusable_nodes(self) -> dict[int, str]:

@@ -630,7 +630,9 @@ class Campaign:
     def _descriptions(self) -> FindingDescriptions:
         unseen = self._retries_of_unseen()
         entry_titles = {signature: retry.entry.title for retry in unseen for signature in retry.new_signatures}
-        return FindingDescriptions(self.findings, self.routine, self._failures_of_items, entry_titles)
+        return FindingDescriptions(
+            self.findings, self.routine, self._failures_of_items, entry_titles, self.facts.crashes_at_deletion
+        )
 
     def shown_checklist(self) -> list[ShownItem]:
         return self.checklist.shown(self._descriptions.replays_by_item())

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.assumptions import how_to_set
-from seatrial.checkers.problems import Signature
+from seatrial.checkers.problems import Harm, Signature
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
@@ -23,6 +23,9 @@ from seatrial.harness.trial.runners.exact.run import awaits_tracing
 from seatrial.harness.trial.settings.model import Trial
 
 FROM_ENTRY: Final = "the script of the stored finding '{title}' fails in this way; if it is that bug, remove the entry"
+AFTER_DELETION: Final = "it follows the deletion of a key; if the system has no such request, " + how_to_set(
+    "supports_deletion", "false"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +57,7 @@ class FindingDescriptions:
     routine: Collection[str]
     failures_of_items: Sequence[ItemFailure]
     entry_titles: Mapping[Signature, str]
+    crashes_at_deletion: bool = False
 
     def reported(self) -> list[ShownFinding]:
         return [self._described(first, related) for first, *related in self.findings.grouped()]
@@ -104,13 +108,18 @@ class FindingDescriptions:
             suspects=failure.story.suspects if failure.story else (),
             complaint=complaint.describe() if complaint else "",
             item=origin.name if origin else "",
-            scenario=origin.describe_scenario() if origin else "",
+            scenario=self._scenario_of(finding, origin),
             from_entry=FROM_ENTRY.format(title=entry_title) if entry_title else "",
             debug=shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
             shrink=shlex.join(["seatrial", "run", str(run.trial), "--shrink"]) if can_shrink else "",
             reproduction=finding.reproduction and finding.reproduction.rate,
             verify=shlex.join(["seatrial", "verify", str(example.directory)]),
         )
+
+    def _scenario_of(self, finding: Finding, origin: ItemFailure | None) -> str:
+        if self.crashes_at_deletion and finding.signature.harm is Harm.CRASH and not finding.example.faults:
+            return AFTER_DELETION
+        return origin.describe_scenario() if origin else ""
 
     def _described_related(self, related: Sequence[Finding]) -> list[ShownFinding]:
         with_scripts = [first for first, *_ in self.findings.grouped_by_script()] if related else []

@@ -1,6 +1,6 @@
 """Tries a deletion on a cluster of its own, because a request that the user has not declared may break a sound system.
 
-Invariant: whatever happens to that cluster is no finding.
+Invariant: wrong data on that cluster is no finding, and ends the deletions. A crash does not, so the trials report it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from seatrial.checkers.problems import Signature
+from seatrial.checkers.problems import Harm, Signature
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
@@ -29,6 +29,7 @@ from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.history import Json
 
 DURATION_S: Final = 0.01  # The workloads try the deletion before the trial's time begins.
+CRASHES: Final = "crashes"  # the value of the fact, if a deletion ends a process or a thread
 Run = Callable[[Prepared, RunDirectory, Console], dict[str, Json]]
 
 
@@ -61,14 +62,19 @@ def probing_deletions(prepared: Prepared) -> Steps[Fact | None]:
     trial = replace(prepared.trial, faults=(), plan=(), generated=None, duration_s=DURATION_S, bundle=False)
     trial = replace(trial, workloads=of_registers, value_size=None)
     (deleting,) = yield [replace(trial, deletions="always")]
-    if not deleting.summary.was_checked:
-        return Fact.observed(Topic.DELETIONS, False, "a separate cluster did not delete a key on request")
+    has_deleted = deleting.summary.was_checked
+    if not has_deleted:  # That run ended before its checks, which may show a crash.
+        (deleting,) = yield [replace(trial, deletions="if-supported")]
     caused = _signatures_of(deleting)
     if caused:
         (control,) = yield [replace(trial, deletions="never")]
         caused -= _signatures_of(control)
     if caused:
-        return Fact.observed(Topic.DELETIONS, False, f"a deletion gave {min(caused).describe()} on a separate cluster")
+        crashes = {signature for signature in caused if signature.harm is Harm.CRASH}
+        evidence = f"a deletion gave {min(crashes or caused).describe()} on a separate cluster"
+        return Fact.observed(Topic.DELETIONS, CRASHES if crashes else False, evidence)
+    if not has_deleted:
+        return Fact.observed(Topic.DELETIONS, False, "a separate cluster did not delete a key on request")
     return Fact.observed(Topic.DELETIONS, True, "a separate cluster deleted a key")
 
 
