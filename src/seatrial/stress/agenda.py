@@ -70,7 +70,11 @@ class Agenda:
         self._waiting_late: list[Inquiry] = []
         self._running: list[Task] = []
         self._uncounted_runs = Counter[Track]()
-        self.has_failed_fast = False
+        self._has_failed = False
+
+    @property
+    def has_failed_fast(self) -> bool:
+        return self._has_failed and self._settings.fails_fast
 
     @property
     def _following(self) -> list[Inquiry]:
@@ -93,7 +97,7 @@ class Agenda:
         if self.has_failed_fast:
             task = self._take(self._waiting, FollowUp)
         elif self._settings.fails_fast and self._has_undecided_failure:
-            task = self._any_follow_up() or self._turn_of_failing_case(now_s)
+            task = self._take(self._waiting, FollowUp) or self._late_controls() or self._turn_of_failing_case(now_s)
         else:
             task = self._most_urgent(now_s)
         if task:
@@ -108,6 +112,7 @@ class Agenda:
             or self._first_of_whole(now_s, may_be_costly=False)
             or self._further_turn(filter(_lacks_ample_schedules, [*self._tests, *self._subtests]), now_s)
             or self._costly_part_of_first_round()
+            or self._late_controls()
             or self._first_of_subtest()
             or self._first_of_whole(now_s, may_be_costly=True)
             or self._further_turn([*self._tests, *self._subtests, *self._wholes], now_s)
@@ -130,13 +135,18 @@ class Agenda:
         return inquiry.suspect.first.run.outcome.work_s <= COSTLY_WORK_S
 
     def _costly_part_of_first_round(self) -> Task | None:
-        if task := self._any_follow_up() or self._put_off_schedule():
+        """Late controls can take minutes. Once a failure counts, the verdict no longer depends on them."""
+        if task := self._take(self._waiting, FollowUp):
+            return task
+        if not self._has_failed and (task := self._late_controls()):
+            return task
+        if task := self._put_off_schedule():
             return task
         track = _next_of(track for track in self._tests if not track.started or self._awaits_holds(track))
         return Scheduled(track.begin()) if track else None
 
-    def _any_follow_up(self) -> Task | None:
-        return self._take(self._waiting, FollowUp) or self._take(self._waiting_late, LateControls)
+    def _late_controls(self) -> Task | None:
+        return self._take(self._waiting_late, LateControls)
 
     def _take(
         self, waiting: list[Inquiry], kind: type[FollowUp | LateControls], is_due: Callable[[Inquiry], bool] = bool
@@ -239,7 +249,7 @@ class Agenda:
         for inquiry, judged in judged_failures(program, self._review(program)):
             is_sought = sought is None or sought.matches(inquiry.suspect.simplest.failure)
             if is_sought and judged.standing is Standing.COUNTS:
-                self.has_failed_fast = self._settings.fails_fast
+                self._has_failed = True
 
     def _review(self, program: ProgramTracks) -> JudgedProgram:
         """Judge a program so far. If one of its tests needs its neighbours, the whole program stands for that test."""
