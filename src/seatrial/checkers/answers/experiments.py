@@ -180,8 +180,9 @@ class Experiments:
         yield Watch(twins, min(watch_s, WATCH_S_MIN))
         yield Watch(twins, watch_s - WATCH_S_MIN, is_wanted=lambda: bool(self._decisions.suspects()))
         # A change may have set a deadline without declaring that, so a twin must get as old as its original was.
-        while not keyless and (remaining_s := created_s + self._age_to_reach_s(keys) - self._now_s()) > 0:
-            yield Watch(twins, min(max(remaining_s, POLL_S_MIN), WATCH_S_MAX))
+        while not keyless and (age_s := self._now_s() - created_s) < (wanted_s := self._age_to_reach_s(keys)):
+            yield Pause(max(POLL_S_MIN, min(age_s, wanted_s - age_s)))
+            yield Read(SurveyKind.UNFAULTED, twins, AGREEMENT_S)
 
     def _age_to_reach_s(self, keys: Collection[str]) -> float:
         """Return the least age by which one of these objects had shown each new signature."""
