@@ -38,7 +38,7 @@ values = {}
 
 class Forgetful(BaseHTTPRequestHandler):
     def do_PUT(self):
-        values[self.path] = self.rfile.read(int(self.headers["content-length"] or 0))
+        values[self.path.partition("?")[0]] = self.rfile.read(int(self.headers["content-length"] or 0))
         with open(f"{data}/log", "a") as log:
             log.write("a write that is never read\\n")
         self.answer(200)
