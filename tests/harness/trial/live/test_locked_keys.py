@@ -43,7 +43,7 @@ episode = {number}
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.parametrize(("stay", "validity"), [("false", "VALID"), ("true", "UNKNOWN")])
+@pytest.mark.parametrize(("stay", "validity"), [("false", "VALID"), ("true", "INVALID")])
 def test_the_keys_in_use_accept_writes_after_each_episode(stay, validity, tmp_path):
     (tmp_path / "store.py").write_text(STORE)
     (tmp_path / "plan.toml").write_text(EPISODE.format(number=1, stay=stay) + EPISODE.format(number=2, stay="false"))

@@ -106,7 +106,7 @@ def test_an_image_is_refused_before_it_is_fetched(tmp_path):
 
 
 def test_a_follower_that_never_reconnects_is_invalid(tmp_path):
-    """If the leader is cut off instead, no leader is elected again, and that is UNKNOWN in every environment."""
+    """If the leader is cut off instead, no leader is elected again, and the anomaly is no-recovery."""
     faults = [{"at_us": 1_000_000, "duration_us": 2_000_000, "kind": "isolate", "target": "follower"}]
     (tmp_path / "plan.json").write_text(json.dumps(faults))
     options = ("--plan", "plan.json", "--duration", "4s", "--option", "bug=never-reconnects")
