@@ -95,6 +95,6 @@ def test_disassembling_takes_nothing_from_the_budget(tmp_path):
     def drawn(root, preparing_s):
         pool = SimulatedPool(spoils=lambda job, run: replace(run, preparing_s=preparing_s * (job.seed == 0)))
         pool.seconds_of = lambda job: 30 if job.seed == 0 else 2
-        return search_in(root, pool, budget_s=7).trials
+        return search_in(root, pool, budget_s=7, runs=99).trials
 
     assert (drawn(tmp_path / "a", 0), drawn(tmp_path / "b", 28)) == (1, 5)

@@ -30,7 +30,7 @@ def test_the_limit_holds_and_leaves_only_the_runs_that_are_reported(pool, validi
 def test_a_stored_finding_that_was_never_tried_is_no_pass(tmp_path):
     pool = SimulatedPool(width=4, hangs=lambda job: job.place)
     result = search_in(tmp_path / "out", pool, runs=3, limit_s=20, findings=accepted_loss(tmp_path / "first"))
-    assert result.validity == "UNKNOWN" and "could not be tried" in result.reason
+    assert result.validity == "UNKNOWN" and "was not tested" in result.reason
 
 
 def test_a_step_that_does_not_look_at_the_clock_is_interrupted():
