@@ -134,6 +134,12 @@ def test_a_changed_answer_that_a_whole_check_cannot_decide_is_no_pass(survives, 
     assert checker_of(log, survives=survives).check(Evidence(history=History())).validity.name == validity
 
 
+@pytest.mark.parametrize(("later", "validity"), [([], "UNKNOWN"), (survey(OLD, OLD, at=200), "VALID")])
+def test_a_refusal_that_has_not_had_its_time_passes_only_once_it_has_ended(later, validity):
+    log = [Change("put", "n2"), *survey(OLD, REFUSED, lasting=1), *later]
+    assert checker_of(log).check(Evidence(history=History())).validity.name == validity
+
+
 def test_a_change_with_an_unknown_outcome_may_arrive_at_any_time():
     log = [Change("put", "n2", is_acknowledged=False), *survey(OLD, OLD, at=20), *confirmed(NEW, NEW)]
     assert not judged(log)[0]

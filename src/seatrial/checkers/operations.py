@@ -147,7 +147,7 @@ class Operations:
             "repeated": record.repeated + sum(one.has_ended is not None for one in record.repetitions),
         }
         findings = Findings(self.name, anomalies, listed_max=len(anomalies))  # No signature may go unlisted.
-        findings.undecided += account.doubts(self.comparison, self._allowed(evidence), REPLICATION.anomalies)
+        findings.undecided += account.doubts(self.comparison, self._allowed(evidence))
         excused = account.excused(self.comparison)
         verdict = replace(
             findings.verdict(stats | ({EXCUSED: excused} if excused else {})), examined=sum(stats.values())

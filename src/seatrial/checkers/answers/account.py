@@ -60,13 +60,8 @@ def lasting_reads(comparison: Comparison) -> list[str]:
     return [one.name for one in settings.durable_reads if one.has_key or settings.is_alone]
 
 
-def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[str]) -> Iterator[str]:
-    """Yield the reasons for which the verdict cannot be VALID.
-
-    The `allowed` anomalies are no sign of damage. A `mild` one is none until it is confirmed, unless a node has failed
-    at a read until the object expired.
-    """
-    harmless = {*allowed, *mild}
+def doubts(comparison: Comparison, allowed: Collection[str]) -> Iterator[str]:
+    """Yield the reasons for which the verdict cannot be VALID. The `allowed` anomalies are no sign of damage."""
     if reads := reads_lacking_time(comparison):
         lines = " and ".join(str(Line(read, "settles_within", "N", [])) for read in reads)
         yield (
@@ -81,14 +76,10 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
     elif comparison.survey.latest or comparison.decisions.suspects():  # A check that was cut short says so itself.
         return
     else:
-        serious = (
-            one for one in comparison.undecided() if one.depends_on_leader or one.signature.anomaly not in harmless
-        )
-        yield from map(_not_decided, serious)
+        yield from (_not_decided(one) for one in comparison.undecided() if one.signature.anomaly not in allowed)
     for signature, mismatch in comparison.ended_by_expiry.items():
         is_decided = signature in comparison.decisions.found or comparison.expiries.excuses_errors(mismatch)
-        exempt = allowed if mismatch.errors else harmless
-        if signature.anomaly not in exempt and not is_decided:
+        if signature.anomaly not in allowed and not is_decided:
             yield _ended_by_expiry(mismatch)
     if ANSWER_CHANGED not in allowed:
         yield from (one.text for one in _undecided_expiries(comparison))
