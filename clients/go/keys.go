@@ -11,7 +11,8 @@ import (
 // acknowledged. An attempt with an unknown outcome stays in the history, and may still take effect later.
 //
 // From its first Put or Delete, all operations on a key must be linearizable, and the key is read again at the end of
-// the test. If you also change the key with your own client, call [Cluster.Unchecked].
+// the test. After a fault, it is also read before it is overwritten.
+// If you also change the key with your own client, call [Cluster.Unchecked].
 func (c *Cluster) Put(key, value string, options ...KeyOption) {
 	c.t.Helper()
 	c.must(c.TryPut(c.ctx, key, value, options...))
@@ -50,8 +51,8 @@ func (c *Cluster) TryDelete(ctx context.Context, key string, options ...KeyOptio
 	return c.operate(ctx, "/kv/delete", object{"key": key}, options, nil)
 }
 
-// Unchecked excludes keys from the checks, because the test also changes them with its own client. In a pattern, *
-// stands for any text.
+// Unchecked excludes keys or topics from the checks, because the test also changes them with its own client. In a
+// pattern, * stands for any text.
 func (c *Cluster) Unchecked(patterns ...string) {
 	c.t.Helper()
 	c.request(http.MethodPost, "/kv/unchecked", object{"keys": append([]string{}, patterns...)}, nil)

@@ -13,7 +13,7 @@ type Partition struct {
 // A Record is a record of a [Partition].
 type Record struct {
 	Offset int64
-	Value  string
+	Value  string // the stored bytes, which need not be UTF-8
 }
 
 // Topic creates a topic with a replica on every node, unless it exists, and returns its partitions. The system must
@@ -54,9 +54,20 @@ func (p *Partition) Fetch(offset int64, options ...KeyOption) []Record {
 
 // TryFetch is like [Partition.Fetch], but returns an error.
 func (p *Partition) TryFetch(ctx context.Context, offset int64, options ...KeyOption) ([]Record, error) {
-	var result struct{ Records []Record }
+	var result struct {
+		Records []struct {
+			Record
+			Bytes []byte // only for a binary value
+		}
+	}
 	err := p.operate(ctx, "fetch", object{"offset": offset}, options, &result)
-	return result.Records, err
+	records := make([]Record, len(result.Records))
+	for at, fetched := range result.Records {
+		if records[at] = fetched.Record; fetched.Bytes != nil {
+			records[at].Value = string(fetched.Bytes)
+		}
+	}
+	return records, err
 }
 
 // Leader returns the partition's leader according to the metadata. With [Via], it asks that node, which may know none.

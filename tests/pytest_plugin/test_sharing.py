@@ -58,6 +58,9 @@ def test_has_traffic(cluster, application):
 
 def test_loses_a_node(cluster, application):
     os.kill(cluster.node_state(2).pid, signal.SIGKILL)
+    while 2 in cluster.running():
+        time.sleep(0.05)
+    time.sleep(0.2)
 
 def test_has_a_new_one(cluster, application):
     assert served == [served[0], application]
@@ -74,10 +77,8 @@ def test_one_cluster_serves_a_module_healed_and_judged_between_its_tests(
     run_tests: RunTests, pytester: pytest.Pytester
 ) -> None:
     result = run_tests(SHARED)
-    result.assert_outcomes(passed=6, failed=1, errors=1)
-    result.stdout.fnmatch_lines(
-        ["*ERROR at teardown of test_loses_a_node*", "*NodeExited: node 2 was killed by signal 9*"]
-    )
+    result.assert_outcomes(passed=5, failed=2)
+    result.stdout.fnmatch_lines(["*_ test_loses_a_node _*", "*node 2 was killed by SIGKILL from outside*"])
     replay = line_after(result, "replay with: pytest ")
     assert replay.startswith("--cluster-env=local --cluster-seed=") and "::test_" in replay
     left = {path.parent.name.split("-")[1] for path in (pytester.path / ".seatrial").glob("*/report.html")}

@@ -36,15 +36,12 @@ class Given(Cluster):
         super().__init__()
         self.driver, self.nodes, self.unexpected_exits = Store(), (1, 2), []
         self.state, self.down, self.asserted = state, set(), []
-        self.start_error = None
 
     def node_state(self, node):
         return NodeState(node=node, state="down" if node in self.down else "running", pid=1, incarnation=1)
 
     async def start(self, node, timeout=None):
         self.down.discard(node)
-        if self.start_error:
-            raise self.start_error
 
     def addresses(self, node):
         return Node(id=node)
@@ -92,10 +89,13 @@ def fails(check):
         (exit_of(), lambda cluster: cluster.expect_crash(2), False),
         (exit_of(), lambda cluster: cluster.expect_crash(), False),
         (exit_of(), lambda cluster: cluster.may_exit.update([2]), False),
-        (exit_of(), lambda cluster: cluster.member_left(2), False),
-        (exit_of(), lambda cluster: cluster._damaged.add(2), False),
-        (exit_of(status=0), None, False),
-        (exit_of(status=-9), None, False),
+        (exit_of(status=-11), lambda cluster: cluster.may_exit.update([2]), True),
+        (exit_of(status=-11), lambda cluster: cluster.expect_crash(2), False),
+        (exit_of(), lambda cluster: cluster.member_left(2), True),  # It had crashed before.
+        (exit_of(), lambda cluster: cluster.crashes(), True),
+        (exit_of(incarnation=1), lambda cluster: asyncio.run(cluster.start(2)), True),
+        (exit_of(status=0), None, True),
+        (exit_of(status=-9), None, True),
         (exit_of(starting=True), None, True),
         (exit_of(starting=True, status=0), None, True),
     ],
@@ -109,16 +109,19 @@ def test_an_exit_is_a_crash_unless_the_test_accounts_for_it(exited, prepare, is_
     assert not fails(getattr(cluster_with(exited, env="sim").node_checks, check))
 
 
-def test_a_crash_that_the_test_has_examined_fails_only_its_checks_and_is_reported_once():
-    unseen = cluster_with(exit_of(), exit_of(status=0))
-    assert fails(unseen.node_checks.demand_at_end)
+@pytest.mark.parametrize(("status", "is_crash"), [(3, False), (-11, True)])
+def test_a_removed_node_may_exit_but_not_with_a_segfault(status, is_crash):
+    cluster = cluster_with()
+    cluster.member_left(2)
+    cluster._inner.unexpected_exits.append(exit_of(status=status))
+    assert fails(cluster.node_checks.demand_no_crash) is is_crash
+
+
+def test_a_crash_is_reported_once_at_the_end_but_fails_each_check():
     cluster = cluster_with(exit_of())
-    assert cluster.crashes()
-    assert not fails(cluster.node_checks.demand_at_end)
-    cluster._inner.unexpected_exits.append(exit_of("node 1"))
     assert [fails(cluster.node_checks.demand_at_end) for _ in range(2)] == [True, False]
     assert fails(cluster.check) and fails(cluster.check)
-    assert len(cluster.records.verdicts) == 2
+    assert len(cluster.records.verdicts) == 1
 
 
 def test_an_expected_crash_does_not_reach_the_next_test():
@@ -131,35 +134,6 @@ def test_an_expected_crash_does_not_reach_the_next_test():
 def test_an_exit_that_the_host_caused_is_unknown():
     with pytest.raises(CheckFailed, match="UNKNOWN: the host's disk was full"):
         cluster_with(exit_of(cause="the host's disk was full")).node_checks.demand_at_end()
-
-
-@pytest.mark.parametrize(
-    ("action", "incarnation", "is_crash"),
-    [
-        (lambda cluster: cluster.start(2), 1, False),
-        (lambda cluster: cluster.start(2), 0, True),
-        (lambda cluster: cluster.start(1), 1, True),
-        (lambda cluster: cluster.restart(2), 1, True),
-        (lambda cluster: cluster.start_all(), 1, True),
-    ],
-    ids=["that node", "an earlier exit", "another node", "restart", "all nodes"],
-)
-def test_a_test_that_starts_the_very_node_that_has_exited_knows_of_that_exit(action, incarnation, is_crash):
-    cluster = cluster_with(exit_of(incarnation=incarnation))
-    cluster._inner.down = {1, 2}
-    asyncio.run(action(cluster))
-    assert fails(cluster.node_checks.demand_no_crash) is is_crash
-
-
-def test_a_failed_start_that_the_test_has_received_is_named_only_as_the_cause_of_a_failure():
-    exited = exit_of(starting=True, incarnation=1)
-    cluster = cluster_with(exited)
-    cluster._inner.start_error = exited
-    with pytest.raises(NodeExited):
-        asyncio.run(cluster.start(2))
-    assert not fails(cluster.node_checks.demand_at_end)
-    assert [one.validity for one in cluster.node_checks.add_to_failed_test()] == [Validity.INVALID]
-    assert cluster.node_checks.add_to_failed_test() == [] and cluster.node_checks.have_failed
 
 
 @pytest.mark.parametrize(("outcome", "is_failure"), [("held", False), ("failed", True), ("unreadable", True)])

@@ -1,9 +1,11 @@
 //! Reports, when the test's process exits, the failed checks that no test could report.
 //!
-//! A cluster in a `static` is never dropped. The panic of a drop is lost if it happens in a detached thread or a task.
+//! A cluster in a `static` is never dropped. The panic of a drop is lost if a thread, a task or the test catches it.
 
+use std::fs;
 use std::io::{self, Write};
 use std::os::raw::c_int;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Once, Weak};
 
 use crate::final_check::FinalCheck;
@@ -14,12 +16,11 @@ const TESTS_FAILED: c_int = 101;
 
 static CHECKS: Mutex<Vec<Weak<FinalCheck>>> = Mutex::new(Vec::new());
 static FAILED_DROPS: Mutex<Vec<FailedDrop>> = Mutex::new(Vec::new());
+static KEPT_RUNS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
 struct FailedDrop {
     name: String,
     message: String,
-    /// Whether another thread or a spawned task has dropped the cluster. Otherwise the test may expect the panic.
-    is_outside_test: bool,
 }
 
 /// Makes this check at the exit, unless it has been dropped by then.
@@ -31,8 +32,13 @@ pub(crate) fn register(check: &Arc<FinalCheck>) {
     checks.push(Arc::downgrade(check));
 }
 
-pub(crate) fn note_failed_drop(name: &str, error: &Error, is_outside_test: bool) {
-    lock(&FAILED_DROPS).push(FailedDrop { name: name.to_owned(), message: error.message(), is_outside_test });
+pub(crate) fn note_failed_drop(name: &str, error: &Error) {
+    lock(&FAILED_DROPS).push(FailedDrop { name: name.to_owned(), message: error.message() });
+}
+
+/// Notes the files of a valid run whose test may have failed. If tests fail, the next run must not replace them.
+pub(crate) fn note_kept_run(directory: Option<PathBuf>) {
+    lock(&KEPT_RUNS).extend(directory);
 }
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -74,12 +80,17 @@ fn report(tests_have_passed: bool) {
         } else if tests_have_passed && check.has_reported_failure() && !*lock(&check.is_dropped) {
             let remedy = "give that test a cluster of its own";
             print(&check.name, "was not checked again after a test had accepted its failure", remedy);
+            has_failed = true;
         }
     }
     if tests_have_passed {
         for failed in lock(&FAILED_DROPS).iter() {
             print(&failed.name, "failed its check in a drop, whose panic has failed no test", &failed.message);
-            has_failed |= failed.is_outside_test;
+            has_failed = true;
+        }
+    } else {
+        for directory in lock(&KEPT_RUNS).iter() {
+            let _ = fs::write(directory.join("tests-failed"), ""); // It fails only if the directory is gone.
         }
     }
     if has_failed {

@@ -1,10 +1,8 @@
-use std::backtrace::Backtrace;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::thread::ThreadId;
 use std::time::Duration;
 use std::{env, fmt, thread};
 
@@ -91,7 +89,7 @@ impl Builder {
         announce_once(&handle.shared.ready.notices);
         let check = Arc::new(FinalCheck::new(self.values["--test"].clone(), handle.clone()));
         at_exit::register(&check);
-        Ok(Cluster { handle, process, check, is_checked: false, starter: thread::current().id() })
+        Ok(Cluster { handle, process, check, is_checked: false })
     }
 
     /// Starts the cluster, runs a test on it, and checks it unless the test has failed.
@@ -122,14 +120,6 @@ pub(crate) fn announce_once(notices: &[String]) {
     }
 }
 
-/// Returns whether the caller is in a spawned task, whose executor catches panics even on the test's own thread.
-///
-/// Only the stack shows that, because the crate depends on no runtime. `async_task` underlies smol and async-std.
-fn is_in_task() -> bool {
-    let stack = Backtrace::force_capture().to_string();
-    ["tokio::runtime::task::", "async_task::raw::"].iter().any(|executor| stack.contains(executor))
-}
-
 fn default_out() -> PathBuf {
     let program = env::current_exe().unwrap_or_default();
     let is_target = |directory: &&Path| directory.join("CACHEDIR.TAG").exists();
@@ -144,13 +134,13 @@ fn default_out() -> PathBuf {
 /// # Panics
 ///
 /// Dropping it checks the run, and panics unless that is valid. It does not panic if the thread is already panicking,
-/// or if the last call of [`verify`](Self::verify) has returned the failure.
+/// or if the last call of [`verify`](Self::verify) has returned the failure. If the panic is caught, the process fails
+/// when it exits.
 pub struct Cluster {
     handle: Handle,
     process: Process,
     check: Arc<FinalCheck>,
     is_checked: bool,
-    starter: ThreadId,
 }
 
 impl Cluster {
@@ -195,6 +185,7 @@ impl Cluster {
     fn check_at_drop(&self, last_error: Option<&str>) -> Result<()> {
         let may_have_failed = last_error.is_some() || self.check.last_validity().is_none();
         let verdict = self.check.check("", may_have_failed)?;
+        at_exit::note_kept_run(verdict.run_directory.clone());
         match last_error {
             _ if verdict.validity != Validity::Valid => return verdict.into_result(),
             Some(message) => add_postscript(message.to_owned(), verdict.postscript()),
@@ -233,8 +224,7 @@ impl Drop for Cluster {
             }
         }
         if let Err(error) = &checked {
-            let is_outside_test = thread::current().id() != self.starter || is_in_task();
-            at_exit::note_failed_drop(&self.check.name, error, is_outside_test);
+            at_exit::note_failed_drop(&self.check.name, error);
         }
         match (checked.and(self.process.stop()), last_error) {
             (Ok(()), _) => {}

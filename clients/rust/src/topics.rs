@@ -16,8 +16,16 @@ pub struct Partition {
 pub struct Record {
     /// Its position in the partition.
     pub offset: u64,
-    /// Its value.
+    /// Its value as text. Use [`bytes`](Self::bytes) for a value that may not be UTF-8.
     pub value: String,
+    bytes: Option<Vec<u8>>,
+}
+
+impl Record {
+    /// Returns the value as it is stored.
+    pub fn bytes(&self) -> &[u8] {
+        self.bytes.as_deref().unwrap_or(self.value.as_bytes())
+    }
 }
 
 /// Kafka topics. The settings [`via`](Self::via) and [`within`](Self::within) apply to them too.

@@ -49,15 +49,6 @@ fn verify_returns_a_lost_write_and_the_drop_stays_quiet() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test] // The body of such a test is no spawned task, so it may expect the panic.
-async fn the_drop_finds_a_lost_write() -> Result<()> {
-    let cluster = one_node("drop").0.start()?;
-    lose_a_write(&cluster)?;
-    let message = catch_unwind(AssertUnwindSafe(|| drop(cluster))).unwrap_err().downcast::<String>().unwrap();
-    assert!(message.contains("INVALID") && message.contains("report: "), "{message}");
-    Ok(())
-}
-
 #[test]
 fn a_panic_stops_the_cluster_and_keeps_its_logs() -> Result<()> {
     let (builder, out) = one_node("panic");
@@ -92,17 +83,6 @@ fn the_error_of_a_test_comes_first_and_gets_no_verdict() {
 }
 
 #[test]
-fn a_failing_drop_repeats_the_error_that_it_replaces() {
-    let test = || -> Result<()> {
-        let cluster = one_node("replaced").0.start()?;
-        lose_a_write(&cluster)?;
-        cluster.kill(Node(9))
-    };
-    let message = catch_unwind(test).unwrap_err().downcast::<String>().unwrap();
-    assert!(message.find("there is no node 9").unwrap() < message.find("INVALID").unwrap(), "{message}");
-}
-
-#[test]
 #[ignore = "the next test runs it in a process of its own"]
 fn leak_a_cluster() -> Result<()> {
     let cluster = one_node("leak").0.start()?;
@@ -122,6 +102,12 @@ fn leak_a_cluster() -> Result<()> {
             let runtime = tokio::runtime::Builder::new_current_thread().build()?;
             runtime.spawn(async move { drop(cluster) });
         }
+        "caught" => {
+            let test = AssertUnwindSafe(move || { cluster }.kill(Node(9)));
+            let message = catch_unwind(test).unwrap_err().downcast::<String>().unwrap();
+            // The panic repeats the error that it replaces.
+            assert!(message.find("there is no node 9").unwrap() < message.find("INVALID").unwrap(), "{message}");
+        }
         _ => std::mem::forget(cluster),
     }
     Ok(())
@@ -133,7 +119,7 @@ fn a_failure_that_no_test_has_seen_fails_the_process_at_its_exit() -> Result<()>
     let passed = child.args(["--ignored", "leak_a_cluster"]).output()?;
     assert!(passed.status.success());
     assert!(String::from_utf8_lossy(&passed.stderr).contains("had no effect"));
-    for ending in ["forgotten", "in a thread", "in a task", "in a pending task"] {
+    for ending in ["forgotten", "in a thread", "in a task", "in a pending task", "caught"] {
         let failed = child.env("LOSE", ending).output()?;
         assert_eq!(failed.status.code(), Some(101), "{ending}");
         assert!(String::from_utf8_lossy(&failed.stderr).contains("linearizability: INVALID"));

@@ -533,7 +533,7 @@ def up(
         bool | None,
         Option(
             "--track-writes/--no-track-writes",
-            help="Let a power failure lose unsynced writes since the start. Default: with --test, if that is harmless.",
+            help="Let a power failure lose unsynced writes since the start. Default: with --test.",
         ),
     ] = None,
     out: Annotated[

@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 _IS_SUPPORTED = hasattr(pytest, "StashKey") and "wrapper" in inspect.signature(pytest.hookimpl).parameters
 pytest_plugins = ["seatrial.pytest_plugin.hooks"] if _IS_SUPPORTED else []
 MARKS = (
-    "cluster(nodes=3, system='builtin', version=None, options={}, boot=True, timeout=60, needs=[], scope='function'): "
-    "configure the test's cluster",
+    "cluster(nodes=3, system='builtin', version=None, options={}, boot=True, timeout=60, needs=[], "
+    "track_writes=True, scope='function'): configure the test's cluster",
     "environments(*names, reason=None): skip the test outside these environments ('sim', 'local', 'netns', 'exact')",
     "real(): a simulated test that should also run on real processes (`-m real --cluster-env=local`)",
 )

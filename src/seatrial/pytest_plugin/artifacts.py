@@ -20,8 +20,10 @@ from seatrial.harness.trial.judge.verdict import fault_counts
 from seatrial.history import Json
 from seatrial.inputs.system_names import shown_name
 from seatrial.pytest_plugin.unawaited import NeverAwaited
+from seatrial.scenario.final_check import advice_on
 from seatrial.scenario.reports import describe_system, write_run
 from seatrial.text.screen import COLUMNS, ROWS, clipped, rows_of
+from seatrial.text.terminal import printable
 
 if TYPE_CHECKING:
     from seatrial.pytest_plugin.executors import Executor, Running
@@ -48,12 +50,13 @@ def leave_behind(
     causes = executor.cluster.node_checks.add_to_failed_test() if executor and failure else []
     if crashed := [anomaly.message for verdict in causes for anomaly in verdict.anomalies]:
         lines.append(f"verdict: INVALID: {crashed[0]}")
+        lines += advice_on(executor.cluster, has_own_client=False) if executor else []
     elif judged.validity is Validity.UNKNOWN:
         lines.append(f"verdict: UNKNOWN: {judged.reason}")
     if executor is None:  # the cluster did not start, so only the nodes' own files exist
         if directory.exists():
             lines.append(f"run directory: {directory}")
-        return "\n".join(lines), None
+        return printable("\n".join(lines)), None
     cluster = executor.cluster
     page: Path | None = None
     injected, bit = fault_counts(cluster.records.faults)
@@ -79,7 +82,7 @@ def leave_behind(
         lines += _nodes(cluster, rows)
     except OSError as error:
         lines.append(f"the nodes' logs could not be read: {error}")
-    return "\n".join(lines), page
+    return printable("\n".join(lines)), page
 
 
 def _nodes(cluster: ScenarioCluster, rows: int | None) -> list[str]:

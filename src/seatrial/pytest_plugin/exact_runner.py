@@ -89,7 +89,6 @@ def run_outside(
         )
     except (CannotRunHere, ValueError) as error:
         raise NoResult(str(error)) from error
-    shutil.rmtree(directory, ignore_errors=True)
     output: list[bytes] = []
     until_ns = int((SPARE_S + wanted.timeout_s) * 1e9)
     settings = Settings(seed=seed, environment={INSIDE: "1"}, files_out=directory.parent, until_ns=until_ns)

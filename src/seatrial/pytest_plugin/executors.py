@@ -24,9 +24,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from seatrial import scenario
+from seatrial.checkers.base import Validity
 from seatrial.harness.cluster.errors import DeadlineExceeded
+from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.pytest_plugin.coverage_support import is_measured
 from seatrial.pytest_plugin.sync_bridge import TestLoop, WithoutAwait
+from seatrial.scenario.final_check import STEP_TIMEOUT_S, STEPS_MAX, advice_on, final_verdicts
 
 if TYPE_CHECKING:
     from seatrial.pytest_plugin.settings import ClusterRequest
@@ -132,6 +135,7 @@ class LocalExecutor(Executor):
             seed=wanted.seed,
             boot=wanted.boot,
             needs=wanted.needs,
+            track_writes=wanted.track_writes,
             directory=directory,
         )
         try:
@@ -199,3 +203,21 @@ class Running:
     keep: bool
     executor: Executor | None = None
     failed: bool = False
+    awaits_check: bool = False  # whether the test has passed, but a fixture's fault has delayed its final check
+
+    def check_at_end(self) -> None:
+        """Make the final check, and raise CheckFailed unless the run is VALID."""
+        __tracebackhide__ = True
+        assert self.executor is not None
+        self.awaits_check, cluster = False, self.executor.cluster
+        if any(verdict.validity is not Validity.VALID for verdict in cluster.records.verdicts):
+            cluster.node_checks.demand_at_end()  # The test has received a failed verdict, and has accepted it.
+            return
+        limit_s = STEPS_MAX * STEP_TIMEOUT_S
+        verdicts = self.executor.run(lambda: final_verdicts(cluster, STEP_TIMEOUT_S), timeout_s=limit_s)
+        try:
+            cluster.node_checks.demand(verdicts)
+        except CheckFailed as failure:
+            for advice in advice_on(cluster):
+                failure.add_note(advice)
+            raise

@@ -25,6 +25,7 @@ from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers.notices import file_warnings_of
 from seatrial.pytest_plugin import notices
 from seatrial.pytest_plugin.artifacts import leave_behind
+from seatrial.pytest_plugin.earlier_runs import make_room
 from seatrial.pytest_plugin.executors import Executor, Running, TestDeadlineExceeded, open_executor
 from seatrial.pytest_plugin.hang_detector import BESIDE, REAL
 from seatrial.pytest_plugin.hypothesis_support import examples_anew, is_given
@@ -33,6 +34,7 @@ from seatrial.pytest_plugin.settings import SCOPES, ClusterRequest
 from seatrial.pytest_plugin.shared_cluster import SHARED, SharedCluster
 from seatrial.pytest_plugin.unawaited import nothing_forgotten
 from seatrial.scenario import NotSupported
+from seatrial.scenario.final_check import notices_of
 from seatrial.sim.sandbox import SimEscape
 from seatrial.text.terminal import printable_line
 
@@ -53,7 +55,6 @@ def run_protocol(
     shared = item.stash.get(SHARED, None)
     if shared is not None:
         item.setup = functools.partial(_set_up, item, running, shared)  # type: ignore[method-assign]
-    shutil.rmtree(directory, ignore_errors=True)  # remove node data left by an earlier failed run of this seed
     properties = list(item.user_properties)
     item.runtest = functools.partial(_run_test, item, running)  # type: ignore[method-assign,arg-type]
     try:
@@ -72,7 +73,7 @@ def _set_up(item: pytest.Item, running: Running, shared: SharedCluster) -> None:
 
     The shared cluster is prepared and reseeded before pytest's usual setup runs.
     """
-    shared.set_up(item)
+    shared.set_up(item, running)
     if shared.executor is not None:
         running.executor = shared.executor
         shared.executor.cluster.draw_from(running.wanted.seed)
@@ -86,9 +87,25 @@ def _prepared(item: pytest.Item, running: Running) -> AbstractContextManager[Non
 
     def on_executor(function: Callable[..., Any]) -> Callable[..., Any]:
         is_asynchronous = inspect.iscoroutinefunction(function)
-        return _on_stage(function, running, running.wanted.timeout_s) if is_asynchronous else function
+        call = _on_stage(function, running, running.wanted.timeout_s) if is_asynchronous else function
+
+        def example(*arguments: Any, **named: Any) -> None:
+            __tracebackhide__ = True
+            call(*arguments, **named)
+            _check_or_delay(running)
+
+        return example
 
     return examples_anew(item, seed=running.wanted.seed, on_executor=on_executor)
+
+
+def _check_or_delay(running: Running) -> None:
+    """Make the final check now, or after the teardown of a fixture that keeps a fault active."""
+    __tracebackhide__ = True
+    assert running.executor is not None
+    running.awaits_check = True
+    if not running.executor.cluster._faults.open_blocks:
+        running.check_at_end()
 
 
 def _run_test(item: pytest.Function, running: Running) -> None:
@@ -118,14 +135,16 @@ def _run_test(item: pytest.Function, running: Running) -> None:
         raise
     finally:
         item.obj = function
-    if not is_given(item):  # Each example's cluster was checked when it stopped.
-        executor.cluster.node_checks.demand_at_end()
+    if not is_given(item):  # Each example has had its check.
+        _check_or_delay(running)
     checks = executor.cluster.node_checks
-    for problem in (*checks.dead_threads, *checks.warnings.values()):
+    for problem in checks.warnings.values():
         _report_warning(item, printable_line(problem.describe()))
     for omission in checks.omissions():
         _report_warning(item, printable_line(omission.text))
     for text in checks.take_unmatched_filters():
+        _report_warning(item, printable_line(text))
+    for text in notices_of(executor.cluster):
         _report_warning(item, printable_line(text))
     checks.warnings.clear()
     checks.live_records.clear()
@@ -196,7 +215,7 @@ def provide_executor(item: pytest.Item) -> Iterator[Executor]:
     directory = running.directory
     if shared is not None:
         directory = directory.with_name(f"{directory.name}-shared")
-        shutil.rmtree(directory, ignore_errors=True)
+        make_room(directory)
     try:
         executor = running.executor = open_executor(running.wanted, directory)
     except CannotRunHere as error:
@@ -205,6 +224,8 @@ def provide_executor(item: pytest.Item) -> Iterator[Executor]:
         shared.executor, shared.has_failed = executor, False
     try:
         yield executor
+        if shared is None and running.awaits_check:
+            running.check_at_end()
     finally:
         if shared is not None:
             shared.executor = None

@@ -10,6 +10,7 @@ import atexit
 import builtins
 import gc
 import hashlib
+import os
 import re
 import warnings
 from dataclasses import dataclass, field, replace
@@ -119,6 +120,13 @@ class ClusterTestRunner:
     def _run_once(self, item: pytest.Item, nextitem: Any, wanted: ClusterRequest) -> list[pytest.TestReport]:
         directory = self._root / f"{file_name(item.nodeid)}-{wanted.setting()}-{wanted.seed}"
         keep = self._config.option.cluster_keep
+        if os.path.lexists(directory):
+            from seatrial.pytest_plugin.earlier_runs import make_room  # late, because it imports the harness
+
+            try:
+                make_room(directory)
+            except OSError as error:
+                return [_error(item, f"{error.filename}: {error.strerror}; choose another --cluster-directory")]
         if not wanted.runs_in.is_simulated:
             from seatrial.pytest_plugin.items import run_protocol  # late, because simulated tests do not need it here
 

@@ -2,7 +2,7 @@
 
     pytest --cluster-env=sim --cluster-seed=7 --cluster-repeat=20
     @pytest.mark.cluster(nodes=5, system="etcd", options={"heartbeat_ms": "20"}, boot=False, timeout=120)
-    @pytest.mark.cluster(needs=["power"])
+    @pytest.mark.cluster(needs=["images"], track_writes=False)
     @pytest.mark.cluster(scope="module")
     @pytest.mark.environments("sim")
 
@@ -30,7 +30,7 @@ from seatrial.pytest_plugin.options import ENVIRONMENT_NAMES, collisions
 USUAL = (SIMULATED.name, LOCAL.name)  # The environments of a test without the `environments` mark.
 TEST_TIMEOUT_S = 60.0
 SEED_MAX = (1 << 32) - 1
-MARK_SETTINGS = ("nodes", "system", "options", "boot", "timeout", "version", "needs", "scope")
+MARK_SETTINGS = ("nodes", "system", "options", "boot", "timeout", "version", "needs", "track_writes", "scope")
 SCOPES = ("function", "class", "module", "package", "session")
 
 
@@ -47,6 +47,7 @@ class ClusterRequest:
     chosen_options: tuple[str, ...] = ()  # The arguments of `--cluster-option`, which `options` includes.
     boot: bool
     needs: tuple[str, ...] = ()
+    track_writes: bool = True
     scope: str = "function"
     timeout_s: float
     seed: int
@@ -144,6 +145,7 @@ def wanted_by(item: pytest.Item) -> ClusterRequest:
         chosen_options=chosen_options,
         boot=asked.get("boot", True),
         needs=tuple(asked.get("needs", ())),
+        track_writes=asked.get("track_writes", True),
         scope=asked["scope"],
         timeout_s=option.cluster_timeout or asked.get("timeout", TEST_TIMEOUT_S),
         seed=seed_of(item.nodeid) if option.cluster_seed is None else option.cluster_seed,

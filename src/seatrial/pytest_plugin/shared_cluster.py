@@ -16,7 +16,7 @@ from typing import Any, Final
 import pytest
 from _pytest.scope import Scope
 
-from seatrial.pytest_plugin.executors import Executor
+from seatrial.pytest_plugin.executors import Executor, Running
 from seatrial.pytest_plugin.settings import ClusterRequest
 
 SETTLE_TIMEOUT_S: Final = 60.0
@@ -41,7 +41,7 @@ class SharedCluster:
     is_over: bool = False
     has_failed: bool = False
 
-    def set_up(self, item: pytest.Item) -> None:
+    def set_up(self, item: pytest.Item, running: Running) -> None:
         """Prepare the shared cluster for a test, before the test's fixtures are set up.
 
         If healing or checking the cluster failed after the previous test, it is torn down so that pytest creates a new
@@ -52,12 +52,14 @@ class SharedCluster:
             self.fixture.finish(item._request)  # type: ignore[attr-defined]
         self.is_over = False
         if self.executor is not None:
-            self.executor.cluster.records.verdicts.clear()  # They belong to the previous test.
-            self.executor.cluster.applications.requests.is_checked = True  # So do its requests.
-            self.executor.cluster.node_checks.expected.clear()
-        item.addfinalizer(self._settle)
+            cluster = self.executor.cluster
+            cluster.records.verdicts.clear()  # They belong to the previous test.
+            cluster.applications.requests.is_checked = True  # So do its requests.
+            cluster.node_checks.expected.clear()
+            cluster._loads[:] = [one for one in cluster._loads if one.ended_ns is None]
+        item.addfinalizer(lambda: self._settle(running))
 
-    def _settle(self) -> None:
+    def _settle(self, running: Running) -> None:
         """Heal and check the cluster after the test's fixtures have been torn down."""
         if self.executor is None:
             return
@@ -65,6 +67,8 @@ class SharedCluster:
         if cluster.node_checks.have_failed:
             return
         has_failed, self.has_failed = self.has_failed, True  # After an error, the nodes' files must be kept.
+        if running.awaits_check:
+            running.check_at_end()
         self.executor.run(cluster.settle, timeout_s=SETTLE_TIMEOUT_S)
         cluster.node_checks.demand_at_end()
         self.is_over, self.has_failed = False, has_failed

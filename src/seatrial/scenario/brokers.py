@@ -9,6 +9,7 @@ request is closed, so that no later request waits behind it.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from aiokafka import TopicPartition
@@ -43,6 +44,7 @@ class Brokers:
         self._topic = topic
         self._clients: dict[int | None, AIOKafkaClient] = {}
         self._connections: dict[tuple[int, str], AIOKafkaConnection] = {}  # by node and client id
+        self._nodes: dict[int, int] = {}  # by broker id
 
     def address(self, node: int) -> str:
         """Return a node's Kafka address. Raises NotSupported if it has none."""
@@ -53,6 +55,27 @@ class Brokers:
 
     def login(self, node: int) -> KafkaLogin:
         return self._cluster.addresses(node).kafka_login
+
+    def note_brokers(self, brokers: Iterable[Sequence[Any]]) -> None:
+        """Find the node of each broker in some metadata by its address. A broker's id need not be its node's."""
+        nodes = {}
+        for node in self._cluster.nodes:
+            place = self._cluster.addresses(node)
+            nodes |= dict.fromkeys(map(str, [place.kafka, *place.ports.values(), *place.clients.values()]), node)
+        for broker, host, port, *_ in brokers:
+            if node := nodes.get(f"{host}:{port}", 0):
+                self._nodes[broker] = node
+
+    def node_of(self, broker: int) -> int:
+        """Return the node of a broker. Raises AttemptFailed if it is unknown, and ids differ from nodes."""
+        if broker in self._nodes:
+            return self._nodes[broker]
+        if broker > 0 and all(known == node for known, node in self._nodes.items()):
+            return broker
+        raise AttemptFailed(f"broker {broker} has not advertised the Kafka address of any node", definite=True)
+
+    def broker_of(self, node: int) -> int:
+        return next((broker for broker, known in self._nodes.items() if known == node), node)
 
     async def client(self, via: int | None = None, *, renew: bool = False) -> AIOKafkaClient:
         """Return a Kafka client that gets its metadata from the node `via`, or from any node if `via` is None.
@@ -85,13 +108,14 @@ class Brokers:
         except BaseException:
             await close_with_timeout(client.close())
             raise
+        self.note_brokers(client.cluster.brokers())
         other = self._clients.setdefault(via, client)
         if other is not client:  # another request opened one meanwhile
             await close_with_timeout(client.close())
         return other
 
     async def leader(self, client: AIOKafkaClient, partition: int) -> int:
-        """Return the partition's leader according to the client's metadata. Raises AttemptFailed."""
+        """Return the node that leads a partition according to the client's metadata. Raises AttemptFailed."""
         place = TopicPartition(self._topic, partition)
         if client.cluster.leader_for_partition(place) in (None, -1):
             try:
@@ -103,7 +127,8 @@ class Brokers:
                 ) from error
         if (leader := client.cluster.leader_for_partition(place)) in (None, -1):
             raise AttemptFailed(f"no leader of {place.topic}/{partition} is known", definite=True)
-        return int(leader)
+        self.note_brokers(client.cluster.brokers())
+        return self.node_of(leader)
 
     async def send(self, node: int, request: Any, seconds: float, *, client_id: str = CLIENT_ID) -> Any:
         """Send a Kafka request to a node, and wait up to `seconds` for its response.

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +23,7 @@ from seatrial.applications.shape import Expect, Identify, Results, Shape, as_top
 from seatrial.applications.topic_reader import records_in
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import ClusterError, NodeExited
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import StatusByNode, is_led
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults.base import Fault, Injection
@@ -35,6 +36,7 @@ from seatrial.harness.scripted.waiting import TIMEOUT_S, eventually, retry
 from seatrial.harness.trial.live.convergence import converged
 from seatrial.harness.trial.live.phases import endpoints_of
 from seatrial.harness.trial.live.status_poller import INTERVAL_S
+from seatrial.harness.trial.settings.resolver import register_level_of
 from seatrial.harness.workloads import registry
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.detect_protocol import Dialect
@@ -125,7 +127,7 @@ class ScenarioCluster(RecordedCluster):
                 True unless other workloads are given.
             log: True to run the standard log workload, or a workload object to run in its place.
             rate: Operations per second for each workload.
-            consistency: The level to check, as in `seatrial run --consistency`.
+            consistency: The level to check, as in `seatrial run --consistency`. The default is the system's own.
 
         Raises:
             ValueError: A workload is unknown or lacks a client, or it has fixed keys and already ran on this cluster.
@@ -138,6 +140,8 @@ class ScenarioCluster(RecordedCluster):
         for name, wanted in ("kv", not own if kv is None else kv), ("log", log):
             if wanted:
                 workloads.append(self._workload(name, scope, rate) if isinstance(wanted, bool) else wanted)
+        if consistency is None and any(isinstance(one, KvWorkload) and one is not kv for one in workloads):
+            consistency = register_level_of(self.driver)
         registry.check_at_level(workloads, consistency)
         is_real = not ENVIRONMENTS[self.env].is_simulated  # A seed of the simulator must keep its history.
         traffic = Traffic(workloads, self, self.node_checks, rng)
@@ -206,18 +210,13 @@ class ScenarioCluster(RecordedCluster):
         """
         self.node_checks.expected.update(nodes or self.nodes)
 
-    def crashes(self) -> list[NodeExited]:
-        """Return the unexpected exits that no fault excuses.
+    def unchecked(self, *patterns: str) -> None:
+        """Exclude keys or topics from the default checks, because the test also changes them with its own client.
 
-        The automatic check at the end of the test ignores exits that were returned here. An explicit check does not.
+        Args:
+            patterns: Their names, in which `*` stands for any text.
         """
-        self.node_checks.note_exits_seen()
-        return self._inner.crashes()
-
-    @property
-    def unexpected_exits(self) -> list[NodeExited]:  # type: ignore[override]
-        self.node_checks.note_exits_seen()  # The check at the end of the test ignores exits that the test has seen.
-        return self._inner.unexpected_exits
+        self.records.unchecked += patterns
 
     def check(self, *names: str | Callable[[Evidence], Any]) -> None:
         """Check everything that was recorded.
@@ -238,6 +237,11 @@ class ScenarioCluster(RecordedCluster):
 
     def _judged(self, *names: Any) -> list[Verdict]:
         evidence = self.records.evidence(self.nodes, self.assertions())
+        if self.records.unchecked and not names:
+            is_checked = self.records.is_checked
+            topics = {f"{log.topic}/{n}": log.topic for log in self._logs.values() for n in range(log.partitions)}
+            history = evidence.history.select(lambda op: op.key is None or is_checked(topics.get(op.key, op.key)))
+            evidence = replace(evidence, history=history)
         hosts = {(node, status.group) for node in self.nodes for status in self._last_status.get(node, ())}
         return judge(evidence, names, driver=self.driver, hosts=hosts)
 
@@ -506,10 +510,7 @@ class ScenarioCluster(RecordedCluster):
 
         rng = self.rng.child(f"plan {len(self.records.faults)}")
         self.records.recorder.on_write = self.cues.observe_write
-        with self._noting_failed_starts():
-            await run_plan(
-                plan, self._inner, record, now_ns=lambda: now_ns() - began_ns, rng=rng, stop=stop, spares=spares
-            )
+        await run_plan(plan, self._inner, record, now_ns=lambda: now_ns() - began_ns, rng=rng, stop=stop, spares=spares)
 
     @property
     def url(self) -> str:
@@ -546,6 +547,7 @@ class ScenarioCluster(RecordedCluster):
         for key in self.kv.keys:
             await self.kv.get(key, timeout=timeout)
         await self.wait_for_consensus(timeout)
+        await self.node_checks.try_hang_ups()
         self.check()
         await converged(
             lambda: self.statuses(digest=True, timeout=DIGEST_TIMEOUT_S),

@@ -7,6 +7,8 @@ sequence number.
 A user's system is reached through its own client. Its followers may reject a write in words that the client does not
 know, so such a write is recorded with an unknown outcome, and then sent to the next node as a new operation.
 
+If a fault may have lost a key's value, a write first reads the key, so that it does not hide the loss.
+
 Invariant: when an operation raises, both the exception and the history say whether it definitely failed. Each client in
 the history runs one operation at a time, so concurrent operations are recorded under different clients.
 """
@@ -14,13 +16,14 @@ the history runs one operation at a time, so concurrent operations are recorded 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from seatrial.env import Rng
-from seatrial.harness.scripted.errors import NotSupported, Refused, Unavailable
+from seatrial.harness.scripted.errors import NotSupported, OperationError, Refused, Unavailable
 from seatrial.harness.scripted.run_records import recorded
 from seatrial.harness.scripted.waiting import PAUSE_S, TIMEOUT_S
 from seatrial.harness.workloads.base import Request
@@ -86,6 +89,7 @@ class KeyValue:
         self._one_client = one_client
         self._idle: list[_Client] = []
         self._keys: dict[str, None] = {}
+        self._confirmed: dict[str, int] = {}  # for each written key, the number of fault events before its last use
         self._clients: list[_Client] = []
         self._sessions: list[KeyValue] = []
 
@@ -105,7 +109,7 @@ class KeyValue:
         """
         rng = self._rng.child(f"session {len(self._sessions)}")
         made = KeyValue(self._cluster, rng, via=via, one_client=True, system_client=self._system_client)
-        made._keys = self._keys
+        made._keys, made._confirmed = self._keys, self._confirmed
         self._sessions.append(made)
         return made
 
@@ -260,8 +264,23 @@ class KeyValue:
         self._clients.clear()
         self._idle.clear()
 
+    async def _read_before_change(self, key: str, *, via: int | None, timeout: float, retries: bool) -> None:
+        """Read a key if a fault has begun or ended since its last use. A node without a majority is not asked."""
+        records, node = self._cluster.records, self._at(via)
+        if key not in self._confirmed or self._confirmed[key] == len(records.faults) or not records.is_checked(key):
+            return
+        majority = self._cluster.connected_majority()
+        if majority is not None and (node is None or node in majority):
+            with contextlib.suppress(OperationError):  # The write reports that the cluster is unavailable.
+                await self.get(key, via=node, timeout=timeout, retries=retries)
+
     async def _write(self, key: str, value: Json, via: int | None, timeout: float, retries: bool) -> None:
         """Set the key, or delete it if `value` is None."""
+        await self._read_before_change(key, via=via, timeout=timeout, retries=retries)
+        async with self._cluster.data_reach.watching_write():
+            await self._send_write(key, value, via, timeout, retries)
+
+    async def _send_write(self, key: str, value: Json, via: int | None, timeout: float, retries: bool) -> None:
         f, text = ("delete", None) if value is None else ("write", self._system_client.values.to_text(value))
         request = Request(f=f, key=key, value=recorded(value), node=self._at(via))
         if (protocol := self._protocol) is None:
@@ -312,7 +331,8 @@ class KeyValue:
         self, client: _Client, request: Request, attempt: Attempt[T], timeout: float, retries: bool
     ) -> T:
         """Run an operation by calling `attempt`, record it in the history, and return its result."""
-        self._keys[request.key or ""] = None
+        key, fault_events = request.key or "", len(self._cluster.records.faults)
+        self._keys[key] = None
         first = self._rng.integer(0, 1 << 20)
         is_read = request.f in ("read", STALE_READ)
 
@@ -337,6 +357,8 @@ class KeyValue:
                     operation.ok(recorded(result) if is_read else request.value, node=node)
                 else:
                     operation.fail(MISMATCH, node=node)
+                if not is_read or (request.f == "read" and key in self._confirmed):
+                    self._confirmed[key] = fault_events
                 return result
         finally:
             self._give_back(client, operation.completion.type)

@@ -8,16 +8,18 @@ from __future__ import annotations
 
 import contextlib
 import tempfile
-from collections.abc import AsyncIterator, Collection, Mapping
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 import httpx
 
 from seatrial.env import Clock, RealClock, Rng
-from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.machine_faults import GUARDED
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.machine_faults import machine_lacks
 from seatrial.harness.environments.local.primary import connection_strings
 from seatrial.harness.environments.registry import of_processes
 from seatrial.harness.scripted.errors import NotSupported
@@ -27,6 +29,7 @@ from seatrial.inputs.system_names import system_name
 from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.corruption import end_of, flipped, is_log_file, newest, torn_write, truncated
 from seatrial.scenario.environment import OWN_OPTIONS, EnvironmentName
+from seatrial.scenario.tracking import HOW_NOT_TO_TRACK, is_tracked
 
 
 @contextlib.asynccontextmanager
@@ -40,6 +43,7 @@ async def local(
     seed: int = 0,
     boot: bool = True,
     needs: Collection[str] = (),
+    track_writes: bool = False,
     well_known: bool = False,
     directory: Path | None = None,
     keep_logs_in: Path | None = None,
@@ -49,8 +53,8 @@ async def local(
     Args:
         environment: "netns" gives each node its own network namespace. "exact" is for pytest under the engine.
         boot: Whether to start all nodes. Otherwise none is started.
-        needs: Extra capabilities. With "power", the nodes' writes are tracked from the start, so that `power_failure`
-            can discard every write that was not synced.
+        needs: Extra capabilities, such as "images".
+        track_writes: Whether to track the nodes' writes from their start if the host can, which a power failure needs.
         well_known: Whether the nodes serve clients on the system's standard ports (`ClusterSpec.well_known`).
         directory: The directory for the nodes' data and logs. By default it is temporary.
         keep_logs_in: A directory to create for the nodes' logs if they fail to start.
@@ -68,6 +72,7 @@ async def local(
             journal = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="seatrial-journal-"))) / "journal"
             journal.touch()
             given = {"test_hooks": True, **OWN_OPTIONS, **given, "test_journal": str(journal)}
+        track_writes = track_writes and not of_processes(environment).has_engine and machine_lacks("power") is None
         spec = ClusterSpec(
             system=system,
             nodes=nodes,
@@ -76,11 +81,12 @@ async def local(
             seed=seed,
             directory=directory,
             keep_logs_in=keep_logs_in,
-            needs=needs,
+            needs={*needs, "power", GUARDED} if track_writes else needs,
             clients=True,
             well_known=well_known,
         )
-        inner = await stack.enter_async_context(of_processes(environment).start(spec, boot=boot))
+        with _naming_the_way_out() if track_writes else contextlib.nullcontext():
+            inner = await stack.enter_async_context(of_processes(environment).start(spec, boot=boot))
         inner.survival.begin()
         if inner.proxies is not None:  # A run looks for such connections itself, and reports them in its verdict.
             inner.proxies.find_direct_links = inner.direct_links
@@ -89,8 +95,21 @@ async def local(
         sample_logs = await stack.enter_async_context(sampling_logs(inner.run))
         sample_logs(cluster.records.now_ns)  # The judge must know whether a thread died during a fault.
         cluster.variables = await stack.enter_async_context(connection_strings(inner))
+        if is_tracked(cluster._inner):
+            await cluster.data_reach.note_start([journal] if journal else [])
         yield cluster
+        await cluster.node_checks.try_hang_ups()
         cluster.node_checks.demand_at_end()
+
+
+@contextlib.contextmanager
+def _naming_the_way_out() -> Iterator[None]:
+    """Add the option that turns the tracking off to the error of a start, which the filter may have caused."""
+    try:
+        yield
+    except (NodeExited, DeadlineExceeded) as error:
+        error.args = (f"{error}\n{HOW_NOT_TO_TRACK}",)
+        raise
 
 
 class LocalOps:

@@ -2,7 +2,7 @@
 
 An append is sent to the current leader and retried until its timeout. Retries have the same producer ID and sequence
 number, so the record is appended at most once. With `retries=False` there is one attempt, without a producer ID. A read
-ends at the high watermark of the leader or of the requested node.
+ends at the high watermark of the leader or of the requested node, and omits aborted and open transactions.
 
 Invariant: when an append raises, both the exception and the history say whether it definitely failed.
 """
@@ -12,7 +12,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import re
 import time
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
@@ -26,15 +28,16 @@ from aiokafka.protocol.transaction import InitProducerIdRequest
 from aiokafka.record.default_records import DefaultRecordBatchBuilder
 
 from seatrial.harness.scripted.errors import Refused, Unavailable
-from seatrial.harness.scripted.run_records import recorded
+from seatrial.harness.scripted.run_records import Operation, recorded
 from seatrial.harness.scripted.waiting import TIMEOUT_S
 from seatrial.harness.workloads.base import Endpoint, Request, SetupFailed
 from seatrial.harness.workloads.kafka.aiokafka_clients import CLIENT_ERRORS, format_error
-from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, create_topic, fetch, high_watermark
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, create_topic, high_watermark
 from seatrial.harness.workloads.kafka.fetch import FETCH_BYTES, Fetched, fetch_request, fetched
 from seatrial.harness.workloads.kafka.outcomes import REFUSED_BEFORE_APPEND
-from seatrial.history import OpType
+from seatrial.history import Json, OpType
 from seatrial.scenario.brokers import CLIENT_ID, Brokers
+from seatrial.scenario.committed_reads import fetch_committed
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import AttemptFailed, until_done
 
@@ -79,6 +82,9 @@ class Log:
         self._cluster = cluster
         self._created = False
         self._has_read_keys = False  # Only a topic whose records have keys can be compacted.
+        self._appended: set[Json] = set()  # the values that were sent, as the history has them
+        # For each "topic/partition", the offsets between the start of a read and its first record.
+        self._gaps: defaultdict[str, list[range]] = defaultdict(list)
         self._creating = asyncio.Lock()
         self._idle: list[_Appender] = []
         self._idle_readers: list[str] = []  # client IDs with no fetch in flight
@@ -206,8 +212,11 @@ class Log:
         while len(appender.numbers) < len(values):  # A client in the history runs only one operation at a time.
             appender.numbers.append(records.recorder.new_client())
         requests = [Request(f="append", key=place, value=recorded(value), node=via) for value in values]
+        self._appended.update(request.value for request in requests)
+        operations: list[Operation] = []
         try:
-            with contextlib.ExitStack() as stack:
+            async with contextlib.AsyncExitStack() as stack:
+                await stack.enter_async_context(self._cluster.data_reach.watching_write())
                 operations = [*map(stack.enter_context, map(records.operation, appender.numbers, requests))]
                 offset, node = await until_done(
                     f"append to {place}", attempt, timeout=timeout, attempt_s=patience_s, retries=retries
@@ -216,7 +225,7 @@ class Log:
                     operation.ok([offset + position, recorded(value)], node=node)
                 return offset
         finally:
-            ended = operations[0].completion.type
+            ended = operations[0].completion.type if operations else OpType.FAIL
             if ended is OpType.OK and retries:
                 appender.sequences[partition] = appender.sequences.get(partition, 0) + len(values)
             if ended is not OpType.INFO:  # after `info`, never reuse its numbers or producer ID
@@ -241,7 +250,10 @@ class Log:
             Refused: The system rejected the operation.
         """
         await self.create(timeout=timeout)
-        return await self._read("poll", partition, from_offset, via, timeout, from_leader=via is None)
+        records = await self._read("poll", partition, from_offset, via, timeout, from_leader=via is None)
+        if records and records[0][0] > from_offset:
+            self._gaps[f"{self.topic}/{partition}"].append(range(from_offset, records[0][0]))
+        return records
 
     async def fetch(
         self,
@@ -326,11 +338,13 @@ class Log:
         if via is not None:
             try:
                 answer = await self._brokers.send(via, MetadataRequest([self.topic]), timeout)
+                self._brokers.note_brokers(answer.brokers)
+                leader = next((leader for _, number, leader, *_ in answer.topics[0][3] if number == partition), -1)
+                return -1 if leader < 0 else self._brokers.node_of(leader)
             except AttemptFailed as error:
                 raise Unavailable(
                     f"node {via} could not name the leader of {self.topic}/{partition}: {error}", definite=True
                 ) from error
-            return next((int(leader) for _, number, leader, *_ in answer.topics[0][3] if number == partition), -1)
         client = await self._connected(f"leader of {self.topic}/{partition}", partition, timeout)
         return await self._brokers.leader(client, partition)
 
@@ -349,7 +363,10 @@ class Log:
         """
         await self.create(timeout=timeout)
         client = await self._connected(f"replicas of {self.topic}/{partition}", partition, timeout)
-        return sorted(client.cluster._partitions[self.topic][partition].replicas)
+        try:
+            return sorted(map(self._brokers.node_of, client.cluster._partitions[self.topic][partition].replicas))
+        except AttemptFailed as error:
+            raise Unavailable(str(error), definite=True) from error
 
     async def _connected(self, what: str, partition: int, timeout: float) -> AIOKafkaClient:
         """Refresh the metadata until the partition has a leader, and return the client that has this metadata."""
@@ -373,11 +390,14 @@ class Log:
         records = self._cluster.records
         number = records.recorder.new_client()  # a new client, which has no previous position
         key = f"{self.topic}/{partition}"
+        is_whole = f == "final-read" and bool(self._appended)
 
         async def attempt(turn: int, seconds: float) -> tuple[list[tuple[int, Value]], int]:
             client = await self._brokers.client(None if from_leader else via, renew=turn > 0)
             try:
-                return await self._read_once(client, partition, start, via, seconds, from_leader=from_leader)
+                return await self._read_once(
+                    client, partition, start, via, seconds, from_leader=from_leader, is_whole=is_whole
+                )
             except Incomplete as error:
                 raise AttemptFailed(str(error), definite=True) from error
             except CLIENT_ERRORS as error:
@@ -389,13 +409,21 @@ class Log:
             return found
 
     async def _read_once(
-        self, client: AIOKafkaClient, partition: int, start: int, via: int | None, seconds: float, *, from_leader: bool
+        self,
+        client: AIOKafkaClient,
+        partition: int,
+        start: int,
+        via: int | None,
+        seconds: float,
+        *,
+        from_leader: bool,
+        is_whole: bool,
     ) -> tuple[list[tuple[int, Value]], int]:
         """Read a partition from the offset `start` within `seconds`, without retries.
 
         Return the (offset, value) pairs and the node that served them. The records are fetched from the node `via`, or
         from the leader if it is None. The read ends at the leader's high watermark if `from_leader` is true, and
-        otherwise at the high watermark of `via`.
+        otherwise at the high watermark of `via`. An open transaction ends it earlier, unless it `is_whole`.
         """
         place = TopicPartition(self.topic, partition)
         end: int | None = None
@@ -409,9 +437,11 @@ class Log:
         try:
             async with asyncio.timeout_at(deadline):
                 while end is None or position < end:
-                    position, more, watermark = await fetch(client, server, place, position)
-                    found += more
-                    end = watermark if end is None else end
+                    part = await fetch_committed(client, self._brokers.broker_of(server), place, position)
+                    found += part.records
+                    position, end = part.next_offset, part.high_watermark if end is None else end
+                    if part.is_at_open_transaction and not is_whole:
+                        break
         except TimeoutError as error:
             expected = "" if end is None else f", although the high watermark is {end}"
             raise Incomplete(f"the read of node {server} had only reached offset {position}{expected}") from error
@@ -424,16 +454,18 @@ class Log:
             leader = await self._brokers.leader(client, partition)
         try:
             async with asyncio.timeout_at(deadline):
-                return leader, await high_watermark(client, leader, TopicPartition(self.topic, partition))
+                return leader, await self._high_watermark(client, leader, partition)
         except TimeoutError as error:
             raise Incomplete(f"node {leader} did not report its high watermark in time") from error
+
+    async def _high_watermark(self, client: AIOKafkaClient, node: int, partition: int) -> int:
+        return await high_watermark(client, self._brokers.broker_of(node), TopicPartition(self.topic, partition))
 
     async def _await_leaders_in_step(self, partition: int, timeout: float) -> None:
         """Wait until all nodes that anyone names as the leader have the same high watermark. Raises Unavailable.
 
         Just after a heal, a deposed leader may still answer, with more or fewer records than its successor.
         """
-        place = TopicPartition(self.topic, partition)
 
         async def attempt(turn: int, seconds: float) -> None:
             client = await self._brokers.client(renew=True)
@@ -441,7 +473,7 @@ class Log:
                 async with asyncio.timeout(seconds):
                     leaders = {await self.leader(partition, via=node) for node in self._cluster.running()} - {-1}
                     leaders.add(await self._brokers.leader(client, partition))
-                    ends = {leader: await high_watermark(client, leader, place) for leader in sorted(leaders)}
+                    ends = {leader: await self._high_watermark(client, leader, partition) for leader in sorted(leaders)}
             except (Incomplete, Unavailable, *CLIENT_ERRORS) as error:
                 raise AttemptFailed(format_error(error), definite=True) from error
             if len(set(ends.values())) > 1:
@@ -468,7 +500,7 @@ class Log:
 
     async def _producer(self, appender: _Appender) -> tuple[int, int]:
         if appender.producer is None:
-            node = (await self._brokers.client()).get_random_node()
+            node = self._brokers.node_of((await self._brokers.client()).get_random_node())
             try:
                 answer = await self._brokers.send(node, InitProducerIdRequest(None, 0), ATTEMPT_S)
             except AttemptFailed as error:  # no record was sent yet
@@ -489,10 +521,12 @@ def _encoded(value: Value) -> tuple[bytes, list[tuple[str, bytes | None]]]:
 
 
 def _decoded(record: Any) -> Value:
-    """Decode a record's value. Without a type header, digits become a number and anything else a string."""
+    """Return a record's value as the type that encodes to the same bytes. A header chooses if several do."""
     data = bytes(record.value or b"")
     types = [value for name, value in record.headers if name == TYPE]
-    if types == [b"bytes"]:
+    if not types and re.fullmatch(rb"0|-?[1-9][0-9]{0,99}", data):
+        return int(data)
+    try:
+        return data if types == [b"bytes"] else data.decode()
+    except UnicodeDecodeError:
         return data
-    text = data.decode("utf-8", "replace")
-    return text if types or not text.isdigit() else int(text)

@@ -143,6 +143,7 @@ class Members:
             await self._remove_through_driver(node, timeout)
             return
         via = via or self._other_than(node)
+        self._cluster._may_have_left.add(node)
         await self._ask("DELETE", f"{MEMBERS}/{node}", via=via, timeout=timeout)
         if wait:
             await self._until({node: None}, f"removal of node {node}", timeout)
@@ -170,6 +171,7 @@ class Members:
             return new
         new, addresses = await self._cluster.new_node()
         via = via or self._other_than(node)
+        self._cluster._may_have_left.add(node)
         await self._ask("POST", f"{MEMBERS}/{node}/replace", {"node_id": new, **addresses}, via=via, timeout=timeout)
         self._cluster.member_came(new)
         if wait:

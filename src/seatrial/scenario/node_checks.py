@@ -8,29 +8,29 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final
 
 from seatrial.checkers.assertions import Assertions
 from seatrial.checkers.base import Checker, Validity, Verdict
-from seatrial.checkers.problems import THREAD_DIED, Omission, Problem, Signature
+from seatrial.checkers.problems import Omission, Problem, Signature
 from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.registry import ENVIRONMENTS
-from seatrial.harness.trial.judge.checking import FROM_OUTSIDE, Checks, node_checkers
-from seatrial.harness.trial.judge.conditions import ASSUMPTIONS
+from seatrial.harness.trial.judge.checking import Checks, node_checkers
+from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
 from seatrial.harness.trial.judge.expectations import Expectations
 from seatrial.harness.trial.judge.rounds import omitted_checks
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, StatusTraits, Wait
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.checks import LiveChecks
 from seatrial.harness.trial.live.collected import Collected
-from seatrial.harness.trial.live.live_record import judge_live, with_declarations
+from seatrial.harness.trial.live.hang_ups import try_hang_ups
+from seatrial.harness.trial.live.live_record import judge_live, majority_record, with_declarations
+from seatrial.harness.trial.live.phases import endpoints_of
+from seatrial.harness.workloads.base import Workload
 from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.messages import unmatched_filters
 from seatrial.scenario.recording_cluster import RecordedCluster
-
-# A test may ask a node for an orderly exit, or send it a signal.
-REQUESTED_STATUSES: Final = frozenset({0, *(-number for number in FROM_OUTSIDE)})
 
 
 class NodeChecks:
@@ -38,7 +38,6 @@ class NodeChecks:
 
     Attributes:
         expected: The nodes whose exits the test has announced.
-        dead_threads: The threads that have died in the nodes. As in a single run, they fail nothing.
         warnings: The observations that may be bugs, but fail no check.
         live_records: The record of each traffic of the test.
         have_failed: Whether a check has failed in a way that would also fail every later test on this cluster.
@@ -47,14 +46,12 @@ class NodeChecks:
     def __init__(self, cluster: RecordedCluster, inner: Cluster) -> None:
         """`cluster` records what the test does, and `inner` is the cluster that it wraps."""
         self.expected: set[int] = set()
-        self.dead_threads: list[Problem] = []
         self.warnings: dict[Signature, Problem] = {}
         self.live_records: list[Collected] = []
         self.have_failed = False
         self._cluster = cluster
         self._inner = inner
         self._seen_fault_count = 0
-        self._seen_exit_count = 0  # the number of exits that the test has been shown
 
     def omissions(self) -> list[Omission]:
         """Return the live checks that were due, but could not be made."""
@@ -66,44 +63,49 @@ class NodeChecks:
         self._seen_fault_count += len(events)
         return unmatched_filters(events)
 
-    def note_exits_seen(self) -> None:
-        self._seen_exit_count = len(self._inner.unexpected_exits)
+    def crashes(self) -> list[NodeExited]:
+        """Return the exits that the test has neither announced nor provoked."""
+        expected = self._expectations()
+        return [exited for exited in self._exits() if not expected.explains(exited)]
 
     def excuse_expected(self) -> None:
-        """Forget the exits that the test has announced or repaired, so that they do not fail the next test."""
-        expected = Expectations(exiting_nodes=self.expected, restarted=self._cluster._restarted)
-        for exited in filter(expected.explains, self._inner.crashes()):
-            self._inner.excuse_exit(exited)
+        """Forget the exits that the test has announced or provoked, so that they do not fail the next test."""
+        for exited in filter(self._expectations().explains, self._inner.crashes()):
+            if not self._inner.may_exit[exited.node or 0]:  # Otherwise its fault has yet to decide.
+                self._inner.excuse_exit(exited)
+
+    def _exits(self) -> list[NodeExited]:
+        """Return the exits that no fault has excused. The simulator itself reports a server that fails."""
+        return [] if ENVIRONMENTS[self._cluster.env].is_simulated else self._inner.crashes()
 
     def _expectations(self) -> Expectations:
-        cluster = self._cluster
-        removed = {exited.node for exited in self._inner.crashes() if exited.node} - set(cluster.nodes)
-        under_faults = {node for node, faults in self._inner.may_exit.items() if faults}
-        return Expectations(
-            # A node may refuse to run once the test has removed it from the cluster or damaged its data.
-            exiting_nodes=self.expected | under_faults | removed | cluster._damaged,
-            exit_statuses=REQUESTED_STATUSES,
-            failed_starts=cluster._failed_starts,
-            restarted=cluster._restarted,
-        )
+        earlier_exits = self._cluster._may_refuse_to_run
+
+        def is_provoked(exited: NodeExited) -> bool:
+            node = exited.node or 0
+            return bool(self._inner.may_exit[node]) or (node in earlier_exits and exited not in earlier_exits[node])
+
+        return Expectations(exiting_nodes=self.expected, provoked=[*filter(is_provoked, self._inner.crashes())])
+
+    async def try_hang_ups(self, workloads: Sequence[Workload] = ()) -> None:
+        """Find out whether the threads that have died only do so when a client hangs up, as a run does."""
+        if isinstance(inner := self._inner, ProcessCluster):
+            running = [node for node in endpoints_of(self._cluster) if node.id in inner.running()]
+            await try_hang_ups(running, workloads, inner.run, inner.thread_count)
 
     def demand_no_crash(self) -> None:
         """Raise CheckFailed if a node has crashed, or an assertion in the system has failed."""
         __tracebackhide__ = True
-        self._demand(self._failures(self._expectations()))
+        self.demand(self._failures())
 
     def demand_at_end(self) -> None:
-        """Raise CheckFailed at the end of a test if a node has crashed, or an assertion in the system has failed.
-
-        This ignores failures that an earlier check has reported, and exits that the test has looked at itself.
-        """
+        """Like `demand_no_crash`, but ignore the failures that an earlier check has reported."""
         __tracebackhide__ = True
-        examined = self._inner.unexpected_exits[: self._seen_exit_count]
-        self._demand(self._unreported(replace(self._expectations(), examined=examined)))
+        self.demand(self._unreported())
 
     def add_to_failed_test(self) -> list[Verdict]:
         """Record and return the crashes and failed assertions that may be the cause of a test's failure."""
-        failures = self._unreported(replace(self._expectations(), failed_starts=()))
+        failures = self._unreported()
         self._cluster.records.verdicts += failures
         self.have_failed |= bool(failures)
         return failures
@@ -118,7 +120,10 @@ class NodeChecks:
         healed_ns = collected.faults_ns if run.is_healed() else None
         evidence = replace(evidence, statuses=statuses, duration_ns=healed_ns or evidence.duration_ns)
         wait = Wait(run.timeout, run.advice_if_slow())
-        observed = Observations(claims=collected.observed, stops=collected.stops, rounds=collected.rounds, wait=wait)
+        claims = collected.observed
+        if not (claims and claims.majority) and (majority := majority_record(cluster.driver, evidence, run.timeout)):
+            claims = replace(claims or Claims(), majority=majority)
+        observed = Observations(claims=claims, stops=collected.stops, rounds=collected.rounds, wait=wait)
         observed = replace(
             observed, warnings=[one for workload in auditable(run.workloads) for one in workload.warnings]
         )
@@ -141,23 +146,22 @@ class NodeChecks:
         if not ENVIRONMENTS[self._cluster.env].is_simulated:  # The simulator itself reports a server that fails.
             record = replace(record, exits=inner.crashes(), observed=replace(record.observed, nodes=inner.nodes))
         result = judge_live(record, checks, inner.run if isinstance(inner, ProcessCluster) else None)
-        self.dead_threads = [one for one in result.problems.values() if one.signature.anomaly == THREAD_DIED]
         self.warnings |= {warning.signature: warning for warning in result.warnings}
         return result.verdicts
 
-    def _failures(self, expected: Expectations) -> list[Verdict]:
+    def _failures(self) -> list[Verdict]:
         """Return the verdicts on the exits and the logs that are not VALID, and any on the system's own assertions."""
         evidence = self._cluster.records.evidence(self._cluster.nodes, self._cluster.assertions())
-        verdicts = self._judge(RunRecord(evidence, expected=expected), Checks())
+        verdicts = self._judge(RunRecord(evidence, expected=self._expectations()), Checks())
         of_nodes = [verdict for verdict in verdicts if verdict.checker != ASSUMPTIONS]  # That one is on the history.
         return [one for one in of_nodes if one.validity is not Validity.VALID or one.checker == Assertions.name]
 
-    def _unreported(self, expected: Expectations) -> list[Verdict]:
+    def _unreported(self) -> list[Verdict]:
         """Return those `_failures` that no earlier check has recorded."""
         reported = {(verdict.checker, verdict.validity) for verdict in self._cluster.records.verdicts}
-        return [verdict for verdict in self._failures(expected) if (verdict.checker, verdict.validity) not in reported]
+        return [verdict for verdict in self._failures() if (verdict.checker, verdict.validity) not in reported]
 
-    def _demand(self, verdicts: Sequence[Verdict]) -> None:
+    def demand(self, verdicts: Sequence[Verdict]) -> None:
         """Record the verdicts, and raise CheckFailed unless all are VALID."""
         __tracebackhide__ = True
         recorded = self._cluster.records.verdicts

@@ -6,12 +6,12 @@ specific to an environment is in its `EnvironmentOps`.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import functools
 import inspect
+import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import fields
 from typing import Any, TypeVar, cast
@@ -20,10 +20,12 @@ from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import STATUS_TIMEOUT_S, Cluster, LinkControl
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
+from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.base import Fault, Injection, choose_nodes, injected
+from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.messages import Messages
 from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.faults.process import KillAll
@@ -31,10 +33,11 @@ from seatrial.harness.faults.targets import Role, Target, parse_target, qualifie
 from seatrial.harness.scripted.errors import NotSupported
 from seatrial.harness.scripted.faults import FaultLog, RecordedLinks
 from seatrial.harness.scripted.run_records import Records
-from seatrial.harness.trial.judge.expectations import Incarnation
 from seatrial.history import StatusSample
+from seatrial.scenario.data_reach import DataReach
 from seatrial.scenario.environment import DAMAGES, EnvironmentName, EnvironmentOps
 from seatrial.scenario.messages import Direction, at_nodes, on_links
+from seatrial.scenario.tracking import NEVER_WRITTEN_BACK_S, native_processes, require_tracking
 
 F = TypeVar("F", bound=Callable[..., Any])
 DOWN = ("kill", "terminate", "power-failure")
@@ -81,9 +84,10 @@ class RecordedCluster(Cluster):
         self._last_status: dict[int, tuple[NodeStatus, ...]] = {}
         self._status_changes: Counter[int] = Counter()
         self._digest_queries: Counter[int] = Counter()  # those in flight, by node
-        self._damaged: set[int] = set()  # These nodes may refuse to run.
-        self._failed_starts: set[Incarnation] = set()  # The test has received their exits as errors.
-        self._restarted: set[Incarnation] = set()  # The test knew that these had ended, because it started their nodes.
+        # The nodes that the test has damaged or removed, each with the exits that came before that.
+        self._may_refuse_to_run: dict[int, list[NodeExited]] = {}
+        self._may_have_left: set[int] = set()  # the nodes whose removal the test has requested
+        self.data_reach = DataReach(inner, self.records)
 
     def draw_from(self, seed: int) -> None:
         """Reseed all random choices from now on."""
@@ -172,6 +176,9 @@ class RecordedCluster(Cluster):
         """
         if isinstance(fault, str):
             fault = build_fault(fault, settings)
+        if type(fault) is PowerFailure and fault.written_back_s == WRITTEN_BACK_S and "written_back_s" not in settings:
+            require_tracking(self._inner)
+            fault = PowerFailure(written_back_s=NEVER_WRITTEN_BACK_S)
         if at is None:
             at = self._default_target(fault)
         elif isinstance(at, str):
@@ -182,7 +189,9 @@ class RecordedCluster(Cluster):
         self._injections += 1
         if isinstance(fault, Messages) and fault.only_counts:  # It only observes, so it needs no effect.
             return self._hitting(fault, target, self._injections)
-        return self._faults.recorded(fault.name, self._hitting(fault, target, self._injections), fault.traits)
+        return self._faults.recorded(
+            fault.name, self._hitting(fault, target, self._injections), fault.traits, fault.needs
+        )
 
     def _default_target(self, fault: Fault) -> Target:
         return Target.ALL if isinstance(fault, KillAll) and not self.survival.objection(fault.traits) else Target.ONE
@@ -193,21 +202,10 @@ class RecordedCluster(Cluster):
     ) -> AsyncIterator[Injection]:
         rng = self.rng.child(f"fault {number}")
         nodes = await choose_nodes(target, self, rng)
-        with self._noting_failed_starts():
-            async with injected(fault, self._inner, nodes, rng) as injection:
-                yield injection
-
-    @contextlib.contextmanager
-    def _noting_failed_starts(self) -> Iterator[None]:
-        """If the block raises NodeExited, note that the test knows the outcome of each node's latest start."""
-        try:
-            yield
-        except NodeExited:
-            self._failed_starts.update(map(self._incarnation_of, self._inner.all_nodes))
-            raise
-
-    def _incarnation_of(self, node: int) -> Incarnation:
-        return Incarnation(node, self.node_state(node).incarnation)
+        if isinstance(fault, PowerFailure):
+            await self.data_reach.note_power_failure()
+        async with injected(fault, self._inner, nodes, rng) as injection:
+            yield injection
 
     # -- membership changes (`members`)
 
@@ -223,6 +221,7 @@ class RecordedCluster(Cluster):
     def member_left(self, node: int) -> None:
         """Remove the node from `nodes`, the list of members. Its id can still be used to kill, start or isolate it."""
         self._members = tuple(other for other in self._members if other != node)
+        self._may_refuse_to_run.setdefault(node, self.crashes())
 
     @contextlib.asynccontextmanager
     async def _retiring(self, node: int) -> AsyncIterator[None]:
@@ -242,13 +241,7 @@ class RecordedCluster(Cluster):
     # -- process lifecycle
 
     async def start(self, node: int, timeout: float | None = None) -> None:
-        if self.node_state(node).state == "down":
-            self._restarted.add(self._incarnation_of(node))
-        await self._start_again(node, timeout)
-
-    async def _start_again(self, node: int, timeout: float | None) -> None:
-        with self._noting_failed_starts():
-            await self._inner.start(node, timeout)
+        await self._inner.start(node, timeout)
         self._faults.end(DOWN, node)
 
     async def kill(self, node: int) -> ExitReport:
@@ -276,20 +269,26 @@ class RecordedCluster(Cluster):
     async def power_failure(self, nodes: Collection[int] | None = None) -> None:
         """Cut the power of several nodes at once. They stay down until `start` or `start_all`.
 
-        Writes that were not synced are lost. On real processes, this covers only the last second before the cut. If
-        they were started without needs=["power"], the cut comes a second after the call. If the host cannot simulate a
-        power failure, the nodes are killed, which loses nothing, and the fault is recorded as a `kill`.
+        Every write that was not synced is lost. In the simulator, a random part of them is.
 
         Args:
             nodes: The nodes' ids. The default is all nodes.
+
+        Raises:
+            CannotRunHere: The writes were not tracked from the start, or the host cannot track them.
         """
-        hit = [node for node in (self.nodes if nodes is None else sorted(nodes)) if node in self._up()]
-        if self.unsupported_reason("power") is not None:
-            await asyncio.gather(*map(self.kill, hit))
-            return
-        await self.machines.power_off(hit)
-        for node in hit:
-            self._faults.begin("power-failure", node)
+        require_tracking(self._inner)
+        named = sorted(self.nodes if nodes is None else set(nodes))
+        running = [node for node in named if self.node_state(node).state != "down"]
+        await self.data_reach.note_power_failure()
+        cut = await self.machines.cut_power(running, NEVER_WRITTEN_BACK_S)
+        if (inner := native_processes(self._inner)) is not None:  # A kill leaves the unsynced writes in the page cache.
+            for node in (node for node in named if node not in running and self.node_state(node).incarnation):
+                await inner.disk_calls().lose_writes(node, time.monotonic() - NEVER_WRITTEN_BACK_S)
+        evidence = {**cut.counted, "note": "; ".join(cut.notes)} | ({"unused": True} if cut.saw_no_writes else {})
+        for node in running:  # The first event has the evidence of all the nodes.
+            self._faults.begin(PowerFailure.name, node, bit=cut.observed, evidence=evidence)
+            evidence = {}
 
     # -- disks and clocks
 
@@ -336,7 +335,8 @@ class RecordedCluster(Cluster):
         if self.node_state(node).state != "down":
             raise ClusterError(f"node {node} is {self.node_state(node).describe()}; kill it before damaging its data")
         self._damages += 1
-        self._damaged.add(node)
+        if kind != "torn-tail":
+            self._may_refuse_to_run.setdefault(node, self.crashes())
         what = await self._surroundings.damage(node, kind, self.rng.child(f"damage {self._damages}"))
         began = self._faults.inject("damage", f"{kind} of node {node}: {what}", (node,))
         self._faults.heal(began, description=f"{kind} of node {node}", bit=True)

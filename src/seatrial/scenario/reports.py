@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import platform
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
@@ -28,6 +29,14 @@ def describe_system(cluster: ScenarioCluster, system: str, version: str | None) 
         "versions": {**found, "python": platform.python_version()},
         **({"program": driver.program_path} if driver.program_path else {}),
     }
+
+
+def set_aside(directory: Path) -> None:
+    """Move the files of a failure to `earlier/NAME-NUMBER` beside them, so that the next run does not replace them."""
+    earlier = directory.parent / "earlier"
+    earlier.mkdir(exist_ok=True)
+    names = (earlier / f"{directory.name}-{number}" for number in itertools.count(1))
+    directory.rename(next(name for name in names if not name.exists()))
 
 
 def write_run(

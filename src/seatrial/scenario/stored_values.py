@@ -1,41 +1,58 @@
-"""Converts between the JSON values of `cluster.kv` and the text that a system stores."""
+"""Converts between the values of `cluster.kv` and the text that a system stores.
+
+Invariant: an answer stands for a written value only if it holds all of that value. Nothing is trimmed or removed.
+"""
 
 from __future__ import annotations
 
 import json
 import re
-from typing import Final
+from collections import defaultdict
 
+from seatrial.harness.workloads.payload import framings_of
 from seatrial.history import Json
-
-_QUOTING: Final = str.maketrans("", "", '"\\')
 
 
 class StoredValues:
-    """The values that a test has given to a system's own client.
+    """The JSON values that a test has given to a system's own client.
 
-    Such a client was written for numbers, so it may add or remove quotes, and "5" then looks like 5. An answer stands
-    for the last value of its key that differs from it only in its quoting.
+    Attributes:
+        is_exact: Whether the client finds a value in a field of the response. Otherwise it may return the whole body,
+            in which a web framework may have quoted the value or ended it with a newline.
+        empty_may_be_missing: Whether an empty answer may also mean that the key has no value.
     """
 
     def __init__(self) -> None:
-        self._values: dict[tuple[str, str], Json] = {}
+        self.is_exact = self.empty_may_be_missing = False
+        self._written: defaultdict[str, dict[str | None, Json]] = defaultdict(lambda: {None: None})  # by stored text
 
     def encode(self, key: str, value: Json) -> Json:
-        """Return what the client gets: an integer as it is, and any other value as JSON text."""
-        if value is None:
-            return None
-        stored = value if type(value) is int else json.dumps(value)
-        self._values[key, _unquoted(stored)] = json.loads(str(stored))
-        return stored
+        """Return what the client gets for a value: an integer as a number, and anything else as text."""
+        text = None if value is None else self.to_text(value)
+        self._written[key].pop(text, None)
+        self._written[key][text] = self.from_text(text)
+        return int(text) if text is not None and re.fullmatch(r"0|-?[1-9][0-9]{0,17}", text) else text
 
     def decode(self, key: str, answer: Json) -> Json:
-        if answer is not None and (key, _unquoted(answer)) in self._values:
-            return self._values[key, _unquoted(answer)]
-        return json_in(answer) if isinstance(answer, str) else answer
+        """Return the last value of a key for which the client's answer stands, or else the answer's own value."""
+        if answer is None:
+            return None
+        text = answer if isinstance(answer, str) else json.dumps(answer)
+        for stored, value in reversed(self._written[key].items()):
+            if stored is None and not self.empty_may_be_missing:
+                continue
+            is_parsed = not isinstance(answer, str) and stored is not None and _is_json_of(answer, stored)
+            if is_parsed or text in self._answers_for(stored or ""):
+                return value
+        return self.from_text(text)
+
+    def _answers_for(self, stored: str) -> set[str]:
+        answers = {stored} if self.is_exact else framings_of(stored)
+        # A store or a client that parses JSON returns a string without the quotes that `to_text` has added.
+        value = self.from_text(stored)
+        return answers | {value} if isinstance(value, str) else answers
 
     def to_text(self, value: Json) -> str:
-        """Return the text to store in the built-in server or in etcd."""
         return json.dumps(value)
 
     def from_text(self, text: str | None) -> Json:
@@ -43,24 +60,7 @@ class StoredValues:
 
 
 class TextValues(StoredValues):
-    """Values that are text, and are stored without JSON's quotes. A client gets the text of an integer as a number."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._written: set[tuple[str, str]] = set()
-
-    def encode(self, key: str, value: Json) -> Json:
-        if value is None:
-            return None
-        self._written.add((key, str(value)))
-        self._values[key, _unquoted(value)] = value
-        return int(str(value)) if re.fullmatch(r"0|-?[1-9][0-9]{0,17}", str(value)) else value
-
-    def decode(self, key: str, answer: Json) -> Json:
-        if answer is None:
-            return None
-        text = answer if isinstance(answer, str) else json.dumps(answer)
-        return text if (key, text) in self._written else self._values.get((key, _unquoted(text)), text)
+    """Values that are text, and are stored without JSON's quotes."""
 
     def to_text(self, value: Json) -> str:
         return str(value)
@@ -79,5 +79,5 @@ def json_in(text: str | None) -> Json:
         return text
 
 
-def _unquoted(value: Json) -> str:
-    return str(value).translate(_QUOTING).strip()
+def _is_json_of(answer: Json, stored: str) -> bool:
+    return json.dumps(json_in(stored), sort_keys=True) == json.dumps(answer, sort_keys=True)

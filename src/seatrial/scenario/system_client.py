@@ -17,6 +17,7 @@ from seatrial.harness.trial.live.leader_probe import probe_write
 from seatrial.harness.trial.live.phases import endpoints_of
 from seatrial.harness.workloads import registry
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, SetupFailed
+from seatrial.harness.workloads.described_client import DescribedClient
 from seatrial.harness.workloads.http_outcomes import REFUSALS
 from seatrial.harness.workloads.kv_api import NO_VERSION
 from seatrial.harness.workloads.kv_client import MISMATCH
@@ -37,10 +38,8 @@ class Rejected(AttemptFailed):
 class SystemClient:
     """Performs single requests through the client of the workload `kv`. That is set up at the first request."""
 
-    def __init__(
-        self, cluster: RecordedCluster, open_http: Callable[[], Any], values: StoredValues | None = None
-    ) -> None:
-        self.values = values or StoredValues()
+    def __init__(self, cluster: RecordedCluster, open_http: Callable[[], Any]) -> None:
+        self.values = StoredValues()
         self._cluster = cluster
         self._open_http = open_http
         self._workload: KvWorkload | None = None
@@ -66,6 +65,9 @@ class SystemClient:
             await workload.connect(running, timeout=TIMEOUT_S)
         except SetupFailed as error:
             raise Unavailable(str(error), definite=True) from error
+        if (kind := workload.kind) is not None and issubclass(kind, DescribedClient):
+            workload.kind = type(kind.__name__, (kind,), {"__module__": kind.__module__, "is_verbatim": True})
+            self.values.is_exact, self.values.empty_may_be_missing = bool(kind.value or kind.encoding), True
         return workload.returning_text()
 
     def _endpoints(self) -> Sequence[Endpoint]:

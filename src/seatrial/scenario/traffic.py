@@ -95,6 +95,7 @@ class Traffic:
         self._load: list[asyncio.Future[None]] = []  # the tasks of the workloads, until they are stopped
         self.began_ns = self._records.now_ns()
         self.ended_ns: int | None = None
+        self.needs_check = False  # whether it has run, or a fault has begun, since its last check
 
     # -- statistics
 
@@ -185,10 +186,13 @@ class Traffic:
         """
         __tracebackhide__ = True
         await self.stop()
+        await self._nodes.try_hang_ups(self._workloads)
         self._nodes.demand_no_crash()  # A crash explains more than the reads that fail after it.
         run, collected = self._live.run, self._live.collected
         run.timeout = timeout
-        if not self._cluster.driver.has_members_api:  # Its removed nodes were stopped.
+        removed = {endpoint.id for endpoint in run.endpoints} - set(self._cluster.nodes)
+        has_stopped_one = any(self._cluster.node_state(node).state == "down" for node in removed)
+        if has_stopped_one or not self._cluster.driver.has_members_api:  # Only the built-in server's go on serving.
             run.endpoints = endpoints_of(self._cluster)
         collected.withdraw(StopKind.READS_UNANSWERED)  # An earlier call has raised these, and the reads are repeated.
         if run.is_healed():
@@ -197,9 +201,11 @@ class Traffic:
                 await self._live.check()
         async with self._probing:
             await self._live.finish()
+        await self._nodes.try_hang_ups(self._workloads)
         if unanswered := collected.stops_of(StopKind.READS_UNANSWERED):
             self._nodes.demand_no_crash()
             raise Unavailable(f"{unanswered[-1].text} (the limit is {timeout:g} s)", definite=True)
+        self.needs_check = False
         self._nodes.demand_valid_run(self._live.checks, Checks.of(None, self._workloads).history)
 
     # -- running
@@ -215,6 +221,7 @@ class Traffic:
             raise NotSupported(str(error)) from error
         self.began_ns = self._records.now_ns()
         self._live = LiveRun(self._checks(endpoints))
+        self.needs_check = True
         self._nodes.live_records.append(self._live.collected)
         for event in self._records.faults:  # Some may still be active.
             self._live.on_fault(event)
@@ -264,6 +271,7 @@ class Traffic:
 
     def _on_fault(self, event: FaultEvent) -> None:
         self._live.on_fault(event)
+        self.needs_check |= event.type == "inject"
         if event.type == "heal" and not self._is_simulated:
             self._live.retire_keys()
             self._healed.set()

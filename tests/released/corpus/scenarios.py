@@ -11,6 +11,7 @@ pytestmark = [pytest.mark.environments("local"), pytest.mark.cluster(system="lea
 
 
 async def test_restart_after_an_abort(cluster):
+    cluster.expect_crash(2)
     async with cluster.traffic(kv=True) as traffic:
         await traffic.progress(more=20, timeout=30)
         async with httpx.AsyncClient(trust_env=False) as http:

@@ -30,7 +30,7 @@ def in_local(body: Scenario, *, seed: int = 1, **settings: Any) -> Any:
     """Run it on real processes."""
 
     async def whole() -> Any:
-        async with scenario.local(seed=seed, **settings) as cluster:
+        async with scenario.local(seed=seed, track_writes=True, **settings) as cluster:
             return await body(cluster)
 
     return asyncio.run(whole())

@@ -50,7 +50,7 @@ def test_every_fault_is_written_down_with_what_it_left_of_the_majority(run_any: 
             ("heal", "power-failure"),
         ]
         assert [event.majority is None for event in cluster.records.faults] == [False, True, *[False] * 8]
-        assert all(event.bit for event in cluster.records.faults if event.type == "heal")
+        assert all(event.bit for event in cluster.records.faults[:-1] if event.type == "heal")
         assert cluster.last_state()[first].startswith("running")
         assert cluster.log_tail(first)
 

@@ -18,7 +18,7 @@ from seatrial.scenario.recording_cluster import RecordedCluster
 
 
 class Idle(Cluster):
-    """A cluster that has a driver but no processes, on a host that cannot simulate a power failure."""
+    """A cluster that has a driver but no processes."""
 
     def __init__(self, system="etcd"):
         super().__init__()
@@ -28,9 +28,6 @@ class Idle(Cluster):
 
     def node_state(self, node):
         return NodeState(node=node, state="down" if node in self.down else "running", pid=1, incarnation=1)
-
-    async def kill(self, node):
-        self.down.add(node)
 
 
 Idle.__abstractmethods__ = frozenset()
@@ -66,12 +63,6 @@ def test_a_companion_can_be_killed():
     inner.driver.companions, inner.companions["etcd"] = {"etcd": Companion("etcd")}, Idle()
     assert fixture_over(inner).companions.keys() == {"etcd"}
     fixture_over(inner).inject("kill-companion", 1)
-
-
-def test_a_power_failure_that_the_host_cannot_simulate_is_recorded_as_a_kill():
-    cluster = fixture_over(Idle())
-    asyncio.run(cluster.power_failure([2]))
-    assert [(event.fault, event.targets) for event in cluster.records.faults] == [("kill", (2,))]
 
 
 @pytest.mark.parametrize("arguments", [(), ("set",), ("stream",)])

@@ -1,6 +1,7 @@
 """A small Kafka broker without CreateTopics. Each topic has three partitions, of which the last has no leader.
 
 Its arguments are its node's number and the addresses of all nodes. The value of a record selects a mistake.
+A broker's id is 10 more than its node's number.
 """
 
 import asyncio
@@ -16,6 +17,7 @@ from aiokafka.protocol import admin, fetch, metadata, offset, produce
 
 NOT_ENOUGH_REPLICAS, REQUEST_TIMED_OUT = 19, 7
 STALE_ANSWERS = 3
+ID_OFFSET = 10
 SUCCESSOR = Path(__file__).with_name("successor")
 SHARED_LOGS = Path(__file__).with_name("logs")  # from which a new leader starts
 
@@ -37,10 +39,11 @@ class Broker:
         return 0, [(kind.API_KEY, kind.API_VERSION, kind.API_VERSION) for kind in self.handlers]
 
     def metadata(self, topics):
-        brokers = [(node, host, int(port), None) for node, (host, port) in enumerate(self.addresses, 1)]
+        brokers = [(node + ID_OFFSET, host, int(port), None) for node, (host, port) in enumerate(self.addresses, 1)]
         nodes = [node for node, *_ in brokers]
-        partitions = [(0, number, leader, nodes, nodes) for number, leader in enumerate([self.leader] * 2 + [-1])]
-        return brokers, 1, [(0, topic, False, partitions) for topic in topics or ()]
+        leaders = [self.leader + ID_OFFSET] * 2 + [-1]
+        partitions = [(0, number, leader, nodes, nodes) for number, leader in enumerate(leaders)]
+        return brokers, nodes[0], [(0, topic, False, partitions) for topic in topics or ()]
 
     def produce(self, transaction, acks, timeout_ms, topics):
         [(topic, [(partition, batch)])] = topics

@@ -29,16 +29,13 @@ def test_a_fault_of_all_nodes_cannot_pass_if_the_data_is_elsewhere(tmp_path, fau
         assert verdict["validity"] == "UNKNOWN" and "keep their data in {data_dir}" in verdict["summary"]
 
 
-@pytest.mark.parametrize("validity", ["UNKNOWN", "VALID"])
-def test_data_out_of_reach_fails_the_method_but_only_warns_of_the_fault_on_one_node(tmp_path, validity):
-    with up(python_store(tmp_path, WITH_A_FILE, "{data_dir}"), tmp_path, "--nodes", "2") as control:
+@pytest.mark.parametrize(("declared", "validity"), [("", "UNKNOWN"), ("survives_on_all_nodes = []", "VALID")])
+def test_a_power_failure_of_one_node_must_reach_its_data_unless_that_is_in_memory(tmp_path, declared, validity):
+    with up(python_store(tmp_path, WITH_A_FILE, "{data_dir}", more=declared), tmp_path, "--nodes", "2") as control:
         post(control, "/kv/unchecked", keys=["x"])  # The store has no replicas.
         post(control, "/nodes/restart", nodes=[1, 2])
         post(control, "/kv/put", key="x", value="1", via=1)
-        if validity == "VALID":  # The store may keep its data in memory, and the file may be its log of messages.
-            post(control, "/faults", fault="power-failure", target=[1], settings={"written_back_s": 0})
-        else:
-            post(control, "/nodes/power-failure", nodes=[1])
+        post(control, "/faults", fault="power-failure", target=[1])
         verdict = post(control, "/verify")
         assert verdict["validity"] == validity, verdict["summary"]
         assert "/values" in (verdict["notices"][0] if validity == "VALID" else verdict["summary"])

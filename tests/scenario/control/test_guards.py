@@ -1,7 +1,10 @@
-"""A cluster started by `seatrial up` loads only allowed code, and rejects requests from other sites."""
+"""A cluster started by `seatrial up` loads only allowed code, and rejects requests from other sites and users."""
 
 import json
+import os
+import shutil
 import stat
+import subprocess
 
 import httpx
 import pytest
@@ -52,6 +55,16 @@ def test_a_node_rejects_other_sites(cluster, headers):
     url = f"{cluster[2]}/api/v1/kv/guarded"
     assert httpx.put(url, content=b"1", headers=headers, timeout=60).status_code == 403
     assert httpx.get(f"{cluster[2]}/healthz", timeout=60).status_code == 200
+
+
+@pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("curl"), reason="needs root, to be another user, and curl")
+def test_only_its_own_user_controls_a_cluster(cluster):
+    root, control, _ = cluster
+    ready = json.loads((root / "data/proxy/stdout.log").read_text().splitlines()[0])
+    for url in (f"{control}/nodes/1/log", f"http://{ready['listen']}/proxies"):
+        curl = ["curl", "-qs", "--noproxy", "*", "-o", os.devnull, "-w", "%{http_code}", url]
+        statuses = [subprocess.run(curl, user=user, capture_output=True, text=True).stdout for user in (0, 65534)]
+        assert statuses[0] == "200" and statuses[1] in ("403", "000")  # The proxy may close before it has read.
 
 
 def test_the_live_page_cannot_be_framed(cluster):

@@ -2,13 +2,11 @@
 
 import asyncio
 import json
-import os
 import random
 import shutil
 import signal
 import subprocess
 import sys
-import threading
 import time
 from collections import Counter
 from pathlib import Path
@@ -17,30 +15,17 @@ import pytest
 from tests import warm
 from tests.scenario.control.stores import REFUSING_STORE, post, python_store, raft_variant, up
 
-from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.cluster.machine_faults import GUARDED
-from seatrial.harness.drivers.install_command import INSTALLING, _claim
 from seatrial.harness.environments.local.linux.disk_faults import cannot_attach, has_opaque_rings, unavailable
 from seatrial.scenario import local
-from seatrial.scenario.control.tracking import QUICK_EXIT_S, SIGNAL_UNDER_GUARD
+from seatrial.scenario.tracking import SIGNAL_UNDER_GUARD
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.skipif(bool(unavailable()), reason="needs seccomp")]
 NO_SYNC = ('if (unsynced) must(!fdatasync(wal), "sync");', "")
 HANDLER = ("#include <poll.h>", "#include <poll.h>\n#include <signal.h>\nstatic void ignore(int number) {}")
-RECENT = {"written_back_s": 60}  # With this setting, the last write is recent even on a busy host.
-CATCHES_A_SIGNAL = "import signal; signal.signal(signal.SIGUSR1, print)"
-HOW_TO_TRACK = "to track them anyway, give the cluster the flag --track-writes"
 SETS_UP_A_RING = "import ctypes; assert ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)) >= 0"
 NEEDS_PRIVILEGES = """
 if "NoNewPrivs:\\t1" in open("/proc/self/status").read():
     sys.exit("sudo: The no new privileges flag is set")
-"""
-NOTES_ITS_START = """
-import pathlib, sys
-marker = pathlib.Path(sys.argv[2], "marker")
-with pathlib.Path(__file__).with_name("starts").open("a") as starts:
-    print("used" if marker.exists() else "clean", file=starts)
-marker.touch()
 """
 NODE_SERVER = 'require("http").createServer((_, response) => response.end()).listen(7000, process.argv[2]);'
 JAVA_SERVER = """
@@ -84,8 +69,6 @@ static int write_under_timer(void) {
 }
 """
 HARMED = '{ keep_guard_away(); must(write_under_timer(), "write"); }'
-# `alarm` stops the timer without a filtered call, which one more signal could interrupt.
-FAILS_IN_PAUSE = 'set_timer(1000); pause(); alarm(0); must(0, "pause");'
 starts_without_filter = pytest.mark.skipif(bool(cannot_attach()), reason="a filter cannot be attached")
 can_gain_privileges = pytest.mark.skipif(
     bool(unavailable()) or has_opaque_rings() or "NoNewPrivs:\t1" in Path("/proc/self/status").read_text(),
@@ -112,44 +95,19 @@ def raft_with_timer(directory, statement, *, before="Entry e = {.term = term, .v
     return raft_variant(directory, ("#include <poll.h>", TIMER), (before, f"{statement} {before}"))
 
 
-def raft_with_late_leader(directory, statement):
-    """Build a store whose leader runs the statement. Its election begins only once the harness polls for a leader."""
-    status, campaign, win = 'char known[16] = "null";', "static void campaign(void) {", "role = LEADER, leader = me;"
-    return raft_variant(
-        directory,
-        ("#include <poll.h>", f"{TIMER}static int queries;"),
-        (status, f"{status} queries++;"),
-        (campaign, f"{campaign} if (queries < 10) return wait_for_election();"),
-        (win, f"{statement} {win}"),
-    )
-
-
-def replay_line(control):
-    run = Path(post(control, "/verify", keep=True)["run_directory"])
-    return json.loads((run / "verdict.json").read_text())["replay"]
-
-
-def assert_untracked(control, reason, *, restarts=0):
-    """Check that both kinds of power failure give the reason, and that the run passes."""
-    verdict = post(control, "/verify")
-    assert len(verdict["notices"]) == restarts and set(verdict["notices"]) <= set(verdict["warnings"])
-    error = control.post("/nodes/power-failure", json={"nodes": [1]}).json()
-    assert error["code"] == "not-supported" and reason in error["error"]
-    post(control, "/faults", fault="power-failure", target=[1], settings={"written_back_s": 0})
-    verdict = post(control, "/verify", shows_notices=True)
-    assert verdict["validity"] == "VALID", verdict["summary"]
-    [notice] = verdict["notices"][restarts:]
-    assert notice not in verdict["warnings"]
-    assert "could not lose earlier writes" in notice and reason in notice
-
-
+@pytest.mark.parametrize("how", ["method", "fault", "after a kill"])
 @pytest.mark.parametrize("syncs", [True, False])
-def test_the_method_loses_an_old_write_unless_it_was_synced(tmp_path, syncs):
+def test_a_power_failure_loses_an_old_write_unless_it_was_synced(tmp_path, syncs, how):
     system = raft_variant(tmp_path) if syncs else raft_variant(tmp_path, NO_SYNC)
     with up(system, tmp_path, "--nodes", "1") as control:
         post(control, "/kv/put", key="x", value="1")
-        time.sleep(1.1)  # The fault `power-failure` would take the write as written back by now.
-        post(control, "/nodes/power-failure", nodes=[1])
+        time.sleep(1.1)  # A run would take the write as written back by now.
+        if how == "after a kill":
+            post(control, "/nodes/kill", nodes=[1])
+        if how == "fault":
+            post(control, "/faults", fault="power-failure", target=[1])
+        else:
+            post(control, "/nodes/power-failure", nodes=[1])
         verdict = post(control, "/verify", own_client=False)
         assert verdict["validity"] == ("VALID" if syncs else "INVALID"), verdict["summary"]
         assert verdict["notices"] == [] and "own client" not in verdict["summary"]
@@ -163,7 +121,7 @@ def test_the_fault_loses_an_earlier_write_of_a_node_that_a_shell_has_started(tmp
     script.chmod(0o755)
     with up(system, tmp_path, "--nodes", "1") as control:
         post(control, "/kv/put", key="x", value="1")
-        post(control, "/faults", fault="power-failure", target=[1], settings=RECENT)
+        post(control, "/faults", fault="power-failure", target=[1])
         assert "linearizability: INVALID" in post(control, "/verify")["summary"]
 
 
@@ -174,18 +132,18 @@ def test_a_sound_store_passes_in_a_storm_of_signals(tmp_path, seed):
     with up(raft_variant(tmp_path, *signal_storm(seed)), tmp_path, "--nodes", "1") as control:
         for value in range(100):
             post(control, "/kv/put", key="x", value=str(value))
-        assert_untracked(control, "track")
+        assert post(control, "/verify")["validity"] == "VALID"
 
 
 @starts_without_filter
 @pytest.mark.parametrize("syncs", [True, False])
 @pytest.mark.parametrize("period_us", [0, 50_000], ids=["no signal", "slow timer"])
-def test_a_node_that_has_a_handler_from_its_start_is_tracked_on_request(tmp_path, period_us, syncs):
+def test_a_node_that_has_a_handler_from_its_start_is_tracked(tmp_path, period_us, syncs):
     changes = [("#include <poll.h>", TIMER), ("    load();", f"set_timer({period_us}); load();")]
     system = raft_variant(tmp_path, *changes, *[NO_SYNC] * (not syncs))
-    with up(system, tmp_path, "--nodes", "1", "--track-writes") as control:
+    with up(system, tmp_path, "--nodes", "1") as control:
         post(control, "/kv/put", key="x", value="1")
-        post(control, "/faults", fault="power-failure", target=[1], settings=RECENT)
+        post(control, "/faults", fault="power-failure", target=[1])
         verdict = post(control, "/verify", own_client=False)
         assert verdict["validity"] == ("VALID" if syncs else "INVALID"), verdict["summary"]
         assert verdict["notices"] == [] and "exited" not in verdict["summary"]
@@ -198,23 +156,6 @@ def test_a_failed_test_is_told_of_a_signal_that_a_guard_has_seen(tmp_path, state
         post(control, "/kv/put", key="x", value="1")
         assert post(control, "/verify")["warnings"] == []
         assert (SIGNAL_UNDER_GUARD in post(control, "/verify", failure="short reply")["warnings"]) == warns
-
-
-@starts_without_filter
-def test_a_childs_exit_cuts_no_write_short_in_a_node_that_has_a_handler_from_its_start(tmp_path):
-    writes_once = """
-        int ends[2];
-        static char data[1 << 20];
-        must(!pipe(ends), "pipe");
-        if (!fork()) usleep(50000), _exit(0);
-        if (!fork()) for (usleep(200000);;) if (read(ends[0], data, sizeof data) <= 0) _exit(0);
-        must(write(ends[1], data, sizeof data) == sizeof data, "short write");
-    """
-    write = "Entry e = {.term = term, .value = value"
-    changes = [("#include <poll.h>", TIMER), ("    load();", "set_timer(0); load();"), (write, writes_once + write)]
-    with up(raft_variant(tmp_path, *changes), tmp_path, "--nodes", "1") as control:
-        post(control, "/kv/put", key="x", value="1")
-        assert post(control, "/verify")["validity"] == "VALID"
 
 
 @starts_without_filter
@@ -267,7 +208,7 @@ def test_nothing_else_traces_or_stops_a_node_whose_guards_make_way(tmp_path, oth
     system = raft_with_timer(tmp_path, "set_timer(0);", before="    load();")
 
     async def scenario():
-        async with local(system=str(system), nodes=1, needs={"power", GUARDED}, well_known=False) as cluster:
+        async with local(system=str(system), nodes=1, track_writes=True, well_known=False) as cluster:
             machines = cluster._inner._local
 
             async def do_other():
@@ -290,145 +231,32 @@ def test_nothing_else_traces_or_stops_a_node_whose_guards_make_way(tmp_path, oth
 
 
 @starts_without_filter
-def test_an_unguarded_node_that_exits_on_an_eintr_from_the_filter_starts_again_on_its_data(tmp_path):
-    with up(raft_with_timer(tmp_path, f"if (value == 2) {HARMED}"), tmp_path, "--nodes", "1") as control:
-        post(control, "/kv/put", key="x", value="1")
-        assert "--track-writes" in replay_line(control)
-        post(control, "/kv/put", key="y", value="2")
-        assert_untracked(control, "write: Interrupted system call", restarts=1)
-        assert "--track-writes" not in replay_line(control)
-
-
-@starts_without_filter
-@pytest.mark.parametrize(("harmed", "restarts"), [("me == 2", 1), ("me > 0", 2)], ids=["one", "both"])
-def test_each_node_leaves_the_filter_when_it_is_harmed(tmp_path, harmed, restarts):
-    store = "static void store(long index, Entry *e) {"
-    system = raft_variant(
-        tmp_path, ("#include <poll.h>", TIMER), (store, f"{store} if (e->value && {harmed}) {HARMED}")
-    )
-    with up(system, tmp_path, "--nodes", "2") as control:
-        post(control, "/kv/put", key="x", value="1")
-        assert_untracked(control, "write: Interrupted system call", restarts=restarts)
-
-
-@starts_without_filter
-def test_a_request_waits_for_the_restart_of_a_harmed_node(tmp_path):
-    system = Path(raft_with_timer(tmp_path, f"if (value == 2) {HARMED}"))
-    system.write_text(system.read_text().replace("cc -g -o raftkv raftkv.c", "true"))
-    with up(str(system), tmp_path, "--nodes", "1", "--install") as control:
-        post(control, "/kv/put", key="x", value="1")
-        lock = os.open(tmp_path, os.O_RDONLY)
-        assert _claim(lock, INSTALLING, ())  # It keeps the node down for a while, as the build of another test would.
-        threading.Timer(3, os.close, [lock]).start()
-        control.post("/kv/put", json={"key": "x", "value": "2", "retries": False})
-        time.sleep(0.5)  # Before the exit is noticed, the kill succeeds in any case.
-        post(control, "/nodes/kill", nodes=[1])
-
-
-@starts_without_filter
-def test_a_start_succeeds_although_the_filter_harms_its_first_attempt(tmp_path):
-    system = raft_with_timer(tmp_path, f'if (mkdir("has-started", 0755)) {HARMED}', before="    load();")
-    with up(system, tmp_path, "--nodes", "1") as control:
-        post(control, "/nodes/restart", nodes=[1])
-        assert_untracked(control, "write: Interrupted system call", restarts=1)
-
-
-@starts_without_filter
-def test_a_start_succeeds_although_the_restart_ends_before_it_notices_the_exit(tmp_path):
-    system = raft_with_timer(tmp_path, f'if (mkdir("has-started", 0755)) {HARMED}', before="    load();")
-
-    async def scenario():
-        async with local(system=str(system), nodes=1, needs={"power", GUARDED}, well_known=False) as cluster:
-            inner, harmed = cluster._inner, []
-            inner.on_harm_by_tracking = harmed.append
-            until_ready = inner._until_ready
-
-            async def noticing_late(*arguments):
-                try:
-                    await until_ready(*arguments)
-                except NodeExited:
-                    await inner._restarts[1]
-                    raise
-
-            inner._until_ready = noticing_late
-            await inner.kill(1)
-            await inner.start(1)
-            assert len(harmed) == 1 and inner.node_state(1).state == "running"
-
-    asyncio.run(scenario())
+def test_a_node_that_the_filter_makes_exit_fails_its_test_with_the_way_out(tmp_path):
+    with up(raft_with_timer(tmp_path, HARMED), tmp_path, "--nodes", "1") as control:
+        control.post("/kv/put", json={"key": "x", "value": "1", "retries": False})
+        verdict = post(control, "/verify")
+        assert verdict["validity"] != "VALID"
+        assert "node 1 exited" in verdict["summary"] and "--no-track-writes" in verdict["summary"]
 
 
 @starts_without_filter
 @can_gain_privileges
-def test_a_node_that_needs_privileges_only_later_starts_again(tmp_path):
-    check = 'if (prctl(PR_GET_NO_NEW_PRIVS, 0, 0, 0, 0)) fputs("sudo: no new privileges is set", stderr), exit(1);'
-    with up(raft_with_timer(tmp_path, check), tmp_path, "--nodes", "1") as control:
-        post(control, "/kv/put", key="x", value="1")
-        assert_untracked(control, "no new privileges", restarts=1)
+def test_a_node_that_cannot_start_under_the_filter_starts_with_the_option_that_its_error_names(tmp_path):
+    system = python_store(tmp_path, f"import sys\n{NEEDS_PRIVILEGES}\n{REFUSING_STORE}")
+    words = [*warm.SEATRIAL, "up", "--control", "127.0.0.1:0", "--system", system, "--nodes", "1", "--test", "a/test"]
+    finished = warm.run([*words, "--", "true"], cwd=tmp_path)
+    assert finished.returncode and "--no-track-writes" in finished.stderr
+    assert warm.run([*words, "--no-track-writes", "--", "true"], cwd=tmp_path).returncode == 0
 
 
 @starts_without_filter
-def test_a_crash_after_the_end_of_the_tracking_fails_and_names_the_way_out(tmp_path):
-    system = raft_with_timer(tmp_path, f'{HARMED} if (value == 2) errno = EDOM, must(0, "invariant");')
-    with up(system, tmp_path, "--nodes", "1") as control:
-        post(control, "/kv/put", key="x", value="1")
-        control.post("/kv/put", json={"key": "x", "value": "2", "retries": False})
-        verdict = post(control, "/verify")
-        assert verdict["validity"] != "VALID" and len(verdict["notices"]) == 1
-        assert "invariant" in verdict["summary"] and "--no-track-writes" in verdict["summary"]
-
-
-@starts_without_filter
-def test_a_crash_of_the_first_leader_is_not_hidden_by_a_new_cluster(tmp_path):
-    marker = json.dumps(str(tmp_path / "crashes-only-once"))
-    crash = f'set_timer(0); if (!mkdir({marker}, 0755)) errno = EDOM, must(0, "invariant");'
-    with up(raft_with_late_leader(tmp_path, crash), tmp_path) as control:
-        assert "invariant" in post(control, "/verify")["summary"]
-
-
-@starts_without_filter
-@pytest.mark.parametrize(
-    ("crash", "options"),
-    [
-        ('keep_guard_away(); write_under_timer(); perror("retrying"); errno = EDOM; must(0, "invariant");', []),
-        (FAILS_IN_PAUSE, []),
-        (f"write_under_timer(); {FAILS_IN_PAUSE}", []),
-        (f'keep_guard_away(); write_under_timer(); close(creat("later", 0644)); {FAILS_IN_PAUSE}', []),
-        (HARMED, ["--track-writes"]),
-    ],
-    ids=[
-        "another error",
-        "an EINTR without the filter's help",
-        "one under a guard",
-        "one after a survived interruption",
-        "forced tracking",
-    ],
-)
-def test_no_other_crash_is_hidden_by_a_restart(tmp_path, crash, options):
-    system = raft_with_timer(tmp_path, f'if (!mkdir("crashes-only-once", 0755)) {{ {crash} }}')
-    with up(system, tmp_path, "--nodes", "1", *options) as control:
-        control.post("/kv/put", json={"key": "x", "value": "1", "retries": False})
-        verdict = post(control, "/verify")
-        assert verdict["validity"] != "VALID" and "node 1 exited" in verdict["summary"]
-        assert verdict["notices"] == []
-
-
-@starts_without_filter
-@pytest.mark.parametrize(
-    ("prelude", "options", "reason"),
-    [
-        (CATCHES_A_SIGNAL, [], f"signal 10 without SA_RESTART, so tracking could make its writes fail; {HOW_TO_TRACK}"),
-        pytest.param(NEEDS_PRIVILEGES, [], "failed to start under the seccomp filter", marks=can_gain_privileges),
-        ("", ["--no-track-writes"], "--no-track-writes"),
-    ],
-    ids=["handler", "privileges", "flag"],
-)
-def test_a_cluster_runs_untracked_on_clean_data_and_says_why(tmp_path, prelude, options, reason):
-    system = python_store(tmp_path, f"{NOTES_ITS_START}\n{prelude}\n{REFUSING_STORE}", "{data_dir}")
-    with up(system, tmp_path, "--nodes", "1", *options) as control:
-        assert (tmp_path / "starts").read_text().split() == ["clean"] * (1 if options else 2)
-        assert not list(tmp_path.glob("runs/*"))
-        assert_untracked(control, reason)
+def test_a_power_failure_of_an_untracked_cluster_is_an_error_unless_it_sets_its_own_limit(tmp_path):
+    with up(python_store(tmp_path, REFUSING_STORE), tmp_path, "--nodes", "1", "--no-track-writes") as control:
+        fault = {"fault": "power-failure", "target": [1]}
+        for path, body in ("/nodes/power-failure", {"nodes": [1]}), ("/faults", fault):
+            error = control.post(path, json=body).json()
+            assert error["code"] == "not-supported" and "--track-writes" in error["error"]
+        post(control, "/faults", **fault, settings={"written_back_s": 0})
 
 
 @pytest.mark.parametrize(
@@ -465,13 +293,6 @@ def test_a_tracked_node_inherits_no_ignored_signal_from_the_launcher(tmp_path):
         assert not mask & (1 << signal.SIGPIPE - 1 | 1 << signal.SIGXFSZ - 1)
 
 
-def test_tracking_can_be_forced_and_a_crash_names_the_way_out(tmp_path):
-    source = f"import os\n{CATCHES_A_SIGNAL}\n{REFUSING_STORE}".replace("values[self.path] = value", "os._exit(1)")
-    with up(python_store(tmp_path, source), tmp_path, "--nodes", "1", "--track-writes") as control:
-        control.post("/kv/put", json={"key": "x", "value": "1", "retries": False})
-        assert "--no-track-writes" in post(control, "/verify")["summary"]
-
-
 def test_the_inspection_interrupts_no_wait_of_a_node(tmp_path):
     handler = "sigaction(SIGUSR1, &(struct sigaction){.sa_handler = ignore, .sa_flags = SA_RESTART}, 0);"
     wait = "struct epoll_event event; epoll_wait(epoll_create1(0), &event, 1, -1); kill(getppid(), SIGKILL); _exit(1);"
@@ -481,12 +302,3 @@ def test_the_inspection_interrupts_no_wait_of_a_node(tmp_path):
         post(control, "/kv/put", key="x", value="1")
         post(control, "/nodes/power-failure", nodes=[1])
         assert post(control, "/verify")["validity"] == "VALID"
-
-
-def test_a_store_that_is_slow_to_fail_starts_only_once(tmp_path):
-    source = f"{NOTES_ITS_START}\nimport time; time.sleep({QUICK_EXIT_S}); sys.exit('bad settings')"
-    system = python_store(tmp_path, source, "{data_dir}")
-    words = ["up", "--control", "127.0.0.1:0", "--system", system, "--nodes", "1", "--test", "a/test"]
-    finished = warm.run([*warm.SEATRIAL, *words], cwd=tmp_path)
-    assert finished.returncode and "bad settings" in finished.stderr
-    assert (tmp_path / "starts").read_text().split() == ["clean"]

@@ -43,6 +43,11 @@ def test_faults_run_beside_the_command_whose_status_is_kept():
     assert "pause node 1" in verdict["stood_still_ms"]
 
 
+def test_a_command_that_ends_before_its_faults_does_not_pass(tmp_path):
+    done = warm.run([*UP, "--nodes", "1", "--faults", "kill", "--seed", "1", "--", "true"], cwd=tmp_path)
+    assert done.returncode == 2 and "no kill was injected: let the command run longer" in done.stderr, done.stderr
+
+
 def test_an_unknown_fault_is_rejected_before_the_cluster_starts():
     done = warm.run([*UP, "--faults", "kil", "--", "true"], timeout=60)
     assert done.returncode == 64 and "did you mean 'kill'" in done.stderr

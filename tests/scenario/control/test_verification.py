@@ -165,6 +165,33 @@ def test_a_topic_of_the_tests_own_producer_passes_with_a_notice(tmp_path):
         assert "the topic t was not checked for leaked" in notice and "It has values" not in notice
 
 
+def test_a_fetch_returns_the_committed_records_as_they_were_stored(tmp_path):
+    async def produce(address):
+        async with AIOKafkaProducer(bootstrap_servers=address, transactional_id="own") as producer:
+            await producer.begin_transaction()
+            await producer.send_and_wait("t", b"aborted")
+            await producer.abort_transaction()
+            async with producer.transaction():
+                for value in (b"007", b"\xff"):
+                    await producer.send_and_wait("t", value)
+
+    with up("builtin", tmp_path, "--nodes", "1") as control:
+        post(control, "/topics", topic="t")
+        asyncio.run(produce(control.get("/nodes").json()[0]["kafka"]))
+        while not (records := post(control, "/topics/fetch", topic="t")["records"]):  # The marker may come later.
+            time.sleep(0.05)
+        assert [record.get("bytes", record["value"]) for record in records] == ["007", [255]]
+
+
+def test_a_failure_escapes_its_key_and_its_directory_says_how_to_repeat_it(tmp_path):
+    with up(python_store(tmp_path, REFUSING_STORE), tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="\x1b[2J", value="1")
+        post(control, "/nodes/restart", nodes=[1])
+        verdict, error = post(control, "/verify"), control.post("/kv/put", json={"key": "refused\x1b", "value": "1"})
+    assert "\\x1b[2J" in verdict["summary"] and "\x1b" not in verdict["summary"] + error.json()["error"]
+    assert "run the test again" in warm.run([*warm.SEATRIAL, "verify", verdict["run_directory"]]).stderr
+
+
 def create_topic_with_own_client(control, topic, partitions):
     endpoints = [Endpoint(id=node["node"], kafka=node["kafka"]) for node in control.get("/nodes").json()]
     asyncio.run(create_topic(endpoints, topic, partitions=partitions, replication=1, timeout=60))

@@ -155,10 +155,6 @@ class NodeGroup(ABC):
         """
         if self.node_state(node).state != "down":
             await self.terminate(node)
-        await self._start_again(node, timeout)
-
-    async def _start_again(self, node: int, timeout: float | None) -> None:
-        """Start a node for an operation that does not care why the node is down."""
         await self.start(node, timeout)
 
     async def start_all(self, timeout: float | None = None) -> None:
@@ -172,7 +168,7 @@ class NodeGroup(ABC):
             DeadlineExceeded: The node was not ready in time.
         """
         down = [node for node in self.all_nodes if self.node_state(node).state == "down"]
-        await finish_all(self._start_again(node, timeout) for node in down)
+        await finish_all(self.start(node, timeout) for node in down)
 
     async def kill_all(self) -> tuple[ExitReport, ...]:
         """Kill all nodes that are up, concurrently."""

@@ -10,10 +10,8 @@ Invariant: the caller is never guessed. A connection whose owner is not found ha
 
 from __future__ import annotations
 
-import errno
 import os
 import socket
-import struct
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -21,17 +19,10 @@ from contextlib import suppress
 from seatrial.harness.environments.local.subreaper import descendants, list_proc
 from seatrial.harness.proxy.addresses import Address
 from seatrial.harness.proxy.errors import ApiError
+from seatrial.socket_owners import open_sock_diag, owner_of
 
-NETLINK_SOCK_DIAG = 4
-SOCK_DIAG_BY_FAMILY = 20
-NLM_F_REQUEST = 1
-NO_COOKIE = 0xFFFFFFFF
 RECENT_MAX = 64
 NEARBY_STEPS = sorted(range(-16, 17), key=lambda step: abs(step - 1))
-HEADER = struct.Struct("=IHHII")
-# The offset of idiag_inode: the header, then family, state, timer, retrans (4 × u8), sockid (48), expires, rqueue,
-# wqueue and uid.
-INODE_OFFSET = HEADER.size + 4 + 48 + 4 * 4
 
 
 class Callers:
@@ -42,7 +33,6 @@ class Callers:
         self._recent: deque[tuple[str, str | None]] = deque(maxlen=RECENT_MAX)  # /proc/PID/fd/N, and its owner
         self._last_descriptor: dict[int, int] = {}  # by process
         self._netlink: socket.socket | None = None
-        self._sequence = 0
 
     def __bool__(self) -> bool:
         return bool(self._pids)
@@ -54,8 +44,7 @@ class Callers:
         """Replace the map of callers. Raises ApiError 501 if the kernel has no sock_diag."""
         if pids and self._netlink is None:
             try:
-                self._netlink = socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, NETLINK_SOCK_DIAG)
-                self._netlink.setblocking(False)
+                self._netlink = open_sock_diag()
             except (AttributeError, OSError) as error:
                 raise ApiError(f"cannot identify callers, because sock_diag is unavailable ({error})", 501) from None
         self._pids = {name: tuple(those) for name, those in pids.items()}
@@ -146,29 +135,8 @@ class Callers:
     def _inode(self, client: tuple[str, int], local: tuple[str, int]) -> int:
         """Return the inode of the client's socket, or 0 if it is already closed or the kernel does not report it."""
         assert self._netlink is not None, "identify() before any caller was set"
-        self._sequence += 1
-        family = socket.AF_INET6 if ":" in client[0] else socket.AF_INET
-        request = struct.pack("=BBBBI", family, socket.IPPROTO_TCP, 0, 0, NO_COOKIE)
-        request += struct.pack("!HH", client[1], local[1])
-        request += socket.inet_pton(family, client[0]).ljust(16, b"\0")
-        request += socket.inet_pton(family, local[0]).ljust(16, b"\0")
-        request += struct.pack("=III", 0, NO_COOKIE, NO_COOKIE)
-        length = HEADER.size + len(request)
-        try:
-            self._netlink.send(HEADER.pack(length, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, self._sequence, 0) + request)
-            # The kernel responds within send(). Unread responses to earlier requests are skipped.
-            while True:
-                answer = self._netlink.recv(8192)
-                _, kind, _, sequence, _ = HEADER.unpack_from(answer)
-                if sequence == self._sequence:
-                    break
-        except OSError as error:
-            if error.errno in (errno.EAGAIN, errno.ENOBUFS, errno.ENOENT):
-                return 0
-            raise
-        if kind != SOCK_DIAG_BY_FAMILY or len(answer) < INODE_OFFSET + 4:
-            return 0
-        return int(struct.unpack_from("=I", answer, INODE_OFFSET)[0])
+        owner = owner_of(self._netlink, client, local)
+        return owner.inode if owner else 0
 
 
 def numeric(address: tuple[str, int]) -> Address:

@@ -15,6 +15,8 @@ from typing import cast
 
 import httptools
 
+from seatrial.socket_owners import OTHER_USER, is_own_user
+
 BODY_BYTES_MAX = 16 * 1024 * 1024
 HEADER_BYTES_MAX = 64 * 1024
 PIPELINED_REQUESTS_MAX = 64
@@ -55,10 +57,11 @@ Handler = Callable[[Request], Awaitable[Response]]
 
 
 class HttpConnection(asyncio.Protocol):
-    """One client connection."""
+    """One client connection. If it `is_private`, it is refused unless this process's user has opened it."""
 
-    def __init__(self, handler: Handler) -> None:
+    def __init__(self, handler: Handler, *, is_private: bool = False) -> None:
         self._handler = handler
+        self._is_private = is_private
         self._parser = httptools.HttpRequestParser(self)
         self._transport: asyncio.Transport | None = None
         self._waiting: deque[Request] = deque()
@@ -70,6 +73,9 @@ class HttpConnection(asyncio.Protocol):
         # uvloop's transports implement asyncio.Transport without inheriting from it.
         self._transport = cast(asyncio.Transport, transport)
         self._restart_idle_timer()
+        client, server = transport.get_extra_info("peername"), transport.get_extra_info("sockname")
+        if self._is_private and not (client and is_own_user(client, server)):
+            self._refuse(HTTPStatus.FORBIDDEN, OTHER_USER)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
@@ -77,6 +83,8 @@ class HttpConnection(asyncio.Protocol):
             self._idle.cancel()
 
     def data_received(self, data: bytes) -> None:
+        if self._transport is None or self._transport.is_closing():
+            return
         self._restart_idle_timer()
         try:
             self._parser.feed_data(data)

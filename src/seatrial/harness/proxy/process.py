@@ -79,6 +79,7 @@ def parser() -> argparse.ArgumentParser:
     )
     # The format names code to run, so the harness passes it here and the API does not accept it.
     made.add_argument("--split-messages", help=argparse.SUPPRESS)
+    made.add_argument("--private", action="store_true", help=argparse.SUPPRESS)  # The API serves only this user.
     made.add_argument("--parent-pid", type=int, metavar="PID", help="exit when the process with this ID exits")
     made.add_argument(
         "--event-loop",
@@ -148,7 +149,7 @@ async def serve(options: argparse.Namespace) -> int:
         opened = listen(await resolve_listen(api_address(options)))
         address = bound_address(opened)
         api.on_loopback = is_loopback(address.host)
-        server = await loop.create_server(lambda: HttpConnection(api.handle), sock=opened)
+        server = await loop.create_server(lambda: HttpConnection(api.handle, is_private=options.private), sock=opened)
     except ApiError as error:
         registry.close()
         raise StartError(str(error), EXIT_CANNOT_LISTEN) from None

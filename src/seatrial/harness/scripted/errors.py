@@ -12,6 +12,7 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.checkers.verdict_text import anomaly_count
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.sim.case import Violation
+from seatrial.text.terminal import printable
 
 SHOWN_MAX = 8  # anomalies per verdict in an error message
 
@@ -58,7 +59,7 @@ class CheckFailed(AssertionError):
     """
 
     def __init__(self, verdicts: Sequence[Verdict]) -> None:
-        super().__init__("\n".join(_format_verdict(verdict) for verdict in verdicts))
+        super().__init__(printable("\n".join(map(_format_verdict, verdicts))))
         self.verdicts = tuple(verdicts)
 
 

@@ -9,7 +9,7 @@ timed by one clock.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from typing import Any
@@ -43,6 +43,8 @@ class FaultLog:
         self._records = records
         self._majority = majority
         self._numbers = 0
+        self.needs: dict[int, str] = {}  # the capability that each fault of a block uses, as in `Fault.needs`, by id
+        self.open_blocks = 0  # the number of faults that last until a block ends
         self._open: dict[tuple[str, int], tuple[FaultEvent, dict[str, Any]]] = {}  # by fault and node
         self._readers: dict[int, tuple[FaultEvent, Reader | None]] = {}  # of the active faults' evidence, by id
 
@@ -113,9 +115,23 @@ class FaultLog:
             react(event)
         return event
 
+    @contextlib.contextmanager
+    def block(self, began: FaultEvent, needs: str) -> Iterator[None]:
+        """Note that a fault with this capability lasts during the block."""
+        self.needs[began.id] = needs
+        self.open_blocks += 1
+        try:
+            yield
+        finally:
+            self.open_blocks -= 1
+
     @contextlib.asynccontextmanager
     async def recorded(
-        self, fault: str, context: AbstractAsyncContextManager[Injection], traits: Collection[Trait] | None = None
+        self,
+        fault: str,
+        context: AbstractAsyncContextManager[Injection],
+        traits: Collection[Trait] | None = None,
+        needs: str = "messages",
     ) -> AsyncIterator[Injection]:
         """Wrap `context`, a context manager that keeps a fault active, and record when the fault begins and ends."""
         began = None
@@ -123,7 +139,8 @@ class FaultLog:
             async with context as injection:
                 began = self.inject(fault, injection.description, injection.targets, traits)
                 self.register_effect_reader(began, injection._bit_so_far)
-                yield injection
+                with self.block(began, needs):
+                    yield injection
         finally:
             if began:
                 self.heal_as(began, injection)
@@ -159,7 +176,8 @@ class RecordedLinks:
             async with self._links.applied(kind, attributes, links) as fault:
                 began = self._log.inject(name, description, targets)
                 self._log.register_effect_reader(began, fault.has_taken_effect)
-                yield fault
+                with self._log.block(began, "links"):
+                    yield fault
         finally:
             if began:
                 self._log.heal(began, bit=fault.bit, evidence={**fault.evidence, "links": fault.by_link})

@@ -11,6 +11,7 @@ import contextlib
 import hashlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 from typing import Any
 
 from seatrial.checkers.base import Evidence, Verdict
@@ -71,6 +72,7 @@ class Records:
     statuses: list[StatusSample] = field(default_factory=list)
     messages: list[MessageSeen] = field(default_factory=list)
     verdicts: list[Verdict] = field(default_factory=list)
+    unchecked: list[str] = field(default_factory=list)  # patterns of keys and topics, in which * stands for any text
     # These functions are called with each new event.
     on_op: list[Callable[[Op], None]] = field(default_factory=list)
     on_fault: list[Callable[[FaultEvent], None]] = field(default_factory=list)
@@ -85,6 +87,11 @@ class Records:
     @property
     def history(self) -> History:
         return self.recorder.history
+
+    def is_checked(self, name: str) -> bool:
+        """Return whether the test leaves this key or topic to the final check."""
+        patterns = (pattern.replace("[", "[[]").replace("?", "[?]") for pattern in self.unchecked)
+        return not any(fnmatchcase(name, pattern) for pattern in patterns)
 
     def now_ns(self) -> int:
         """Return the nanoseconds since recording began."""

@@ -72,6 +72,7 @@ class DescribedClient(Client):
             request has also failed if one of `SUCCESS_FIELDS` is false.
         acknowledged, missing, refused: Patterns of the responses which mean that a write has succeeded, that a key has
             no value, and that a request had no effect. See `matches`.
+        is_verbatim: Whether `read` returns the value as it is. Otherwise it expects a number, which a body may quote.
     """
 
     read_request: ClassVar[RequestTemplate]
@@ -83,6 +84,7 @@ class DescribedClient(Client):
     acknowledged: ClassVar[str] = ""
     missing: ClassVar[str] = ""
     refused: ClassVar[str] = ""
+    is_verbatim: ClassVar[bool] = False
 
     async def read(self, key: str) -> object:
         response = await send(self, self.read_request, self.headers, {"key": key})
@@ -90,13 +92,15 @@ class DescribedClient(Client):
             return None
         self._require_success(response, key=key)
         # The value is the whole body, unless `self.value` gives its path in a JSON body.
-        body = response.content.decode(errors="replace").lstrip().rstrip("\r\n")  # Trailing spaces may be padding.
-        value: object = body.rstrip().strip('"') if '"' in body else body
+        value: object = response.content.decode(errors="replace")
         if self.value:
             value = value_at(response.json(), _fill(self.value, {"key": key}))
+        elif self.encoding or not self.is_verbatim:
+            body = str(value).lstrip().rstrip("\r\n")  # Trailing spaces may be padding.
+            value = body.rstrip().strip('"') if '"' in body else body
         if self.encoding and value is not None:
             value = _DECODERS[self.encoding](str(value)).decode(errors="replace")
-        return None if value == "" else value
+        return None if value == "" and not self.is_verbatim else value
 
     async def write(self, key: str, value: int) -> None:
         # In a JSON body, {value} becomes a string, and {number} on its own becomes a number.

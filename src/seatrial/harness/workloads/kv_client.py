@@ -97,7 +97,7 @@ class KvClient:
         if seen.type is not OpType.OK:
             # Nothing was written yet, so the operation definitely failed.
             return replace(seen, type=OpType.FAIL)
-        if seen.value != old:
+        if not self._payload.stands_for(seen.value, old):
             return Completion(type=OpType.FAIL, error=MISMATCH, node=seen.node)
         # The server has no conditional writes. This is a definite failure, but not a mismatch.
         if not version or not self._compares:

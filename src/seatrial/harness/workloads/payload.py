@@ -7,8 +7,8 @@ Invariant: a number always has the same encoding, so a reader can verify that a 
 
 from __future__ import annotations
 
+import json
 import math
-import re
 from collections.abc import Callable
 from typing import Final
 
@@ -65,10 +65,22 @@ class Payload:
         shown = bare[:SHOWN].decode("utf-8", "replace")
         return shown if len(bare) <= SHOWN else f"{shown}... ({len(bare)} bytes)"
 
+    def stands_for(self, read: Json, written: Json) -> bool:
+        """Return whether a result of `read` is this value."""
+        return bool(read == written)
+
 
 class Text(Payload):
-    """Writes the text of any value, and returns what it reads as text, unless that is a bare number."""
+    """Writes the text of any value, and returns what it reads as text, unchanged."""
 
     def read(self, content: bytes) -> Json:
-        text = content.decode("utf-8", "replace")
-        return int(text) if re.fullmatch(r"-?\d{1,40}\r?\n?", text) else text
+        return content.decode("utf-8", "replace")
+
+    def stands_for(self, read: Json, written: Json) -> bool:
+        return read is None if written is None else read in framings_of(str(written))
+
+
+def framings_of(text: str) -> set[str]:
+    """Return the bodies in which a web framework may send a text: as it is or quoted, and with a newline or without."""
+    bodies = (text, f'"{text}"', json.dumps(text), json.dumps(text, ensure_ascii=False))
+    return {body + end for body in bodies for end in ("", "\n", "\r\n")}

@@ -246,6 +246,8 @@ class _Scripts:
 def integer(answer: Any, method: str) -> int | None:
     """Convert a value that a client read to an integer. Raises BadExtension if it is not one."""
     try:
+        if isinstance(answer, float) and not answer.is_integer():
+            raise ValueError(answer)
         return None if answer is None else int(answer)
     except (TypeError, ValueError):
         raise plugins.BadExtension(

@@ -51,7 +51,7 @@ from starlette.routing import Route
 from seatrial.applications.feed import FeedRequest
 from seatrial.applications.shape import Shape
 from seatrial.exit_status import explain
-from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.cluster.node import through_client_proxies
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.messages import Messages
@@ -67,11 +67,11 @@ from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.control.active_faults import ActiveFault, ActiveFaults
 from seatrial.scenario.control.keys import Keys
 from seatrial.scenario.control.planned_faults import PlannedFaults
-from seatrial.scenario.control.proxy_load import with_proxy_overload
 from seatrial.scenario.control.scripted_routes import NotFound, ScriptedRoutes, require_nodes
-from seatrial.scenario.control.topics import Topics
 from seatrial.scenario.control.traffics import Traffics
 from seatrial.scenario.control.verification import Verification
+from seatrial.scenario.proxy_load import with_proxy_overload
+from seatrial.text.terminal import printable
 
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 Body = TypeVar("Body", bound=msgspec.Struct)
@@ -197,13 +197,11 @@ class ControlApi:
         self._user_faults = user_faults
         self._cluster = cluster
         self._token = token
-        self.before_request: Callable[[], Awaitable[None]] | None = None
         self.faults = ActiveFaults(cluster, rejects_bypasses=bool(test))
         self.traffics = Traffics(cluster, runs, about or {})
         self.keys = Keys(cluster)
-        self.topics = Topics(cluster)
         self.verification = Verification(
-            cluster, self.faults, self.traffics, self.keys, self.topics, directory=runs, about=about or {}, test=test
+            cluster, self.faults, self.traffics, directory=runs, about=about or {}, test=test
         )
         self.is_verified = False  # whether `POST /verify` was the last request that could change anything
         self._test = test
@@ -220,10 +218,10 @@ class ControlApi:
     @property
     def expects_verdict(self) -> bool:
         """Whether a later request may ask for a verdict, which needs the statuses and reports any crash."""
-        return bool(self._test or self.traffics.by_id or self.keys.are_used or self.topics.are_used)
+        return bool(self._test or self.traffics.by_id or self._cluster.kv.keys or self._cluster._logs)
 
     def _routes(self) -> list[Route]:
-        scripted = ScriptedRoutes(self._cluster, self.faults, self.keys, self.topics)
+        scripted = ScriptedRoutes(self._cluster, self.keys)
         waits = {
             "/leader": self.wait_for_leader,
             "/consensus": self.wait_for_consensus,
@@ -281,26 +279,23 @@ class ControlApi:
                 return refuses
             self.is_verified &= request.method == "GET"
             try:
-                if self.before_request:
-                    await self.before_request()
                 with plugins.restricted(self._user_faults, "start `seatrial up` with --allow-fault FILE.py:NAME"):
                     return await endpoint(request)
             except NotFound as error:
-                return refused(404, str(error))
+                return _error(404, str(error))
             except ValueError as error:
-                return refused(400, str(error))
+                return _error(400, str(error))
             except Refused as error:
-                return JsonResponse({"error": str(error), "code": "refused", "definite": error.definite}, 409)
+                return _error(409, str(error), code="refused", definite=error.definite)
             except OperationError as error:
                 text = await with_proxy_overload(self._cluster, str(error))
-                return JsonResponse({"error": text, "code": "unavailable", "definite": error.definite}, 409)
+                return _error(409, text, code="unavailable", definite=error.definite)
             except TimeoutError as error:
-                text = await with_proxy_overload(self._cluster, str(error))
-                return JsonResponse({"error": text, "code": "timeout"}, 409)
-            except NotSupported as error:
-                return JsonResponse({"error": str(error), "code": "not-supported"}, 409)
+                return _error(409, await with_proxy_overload(self._cluster, str(error)), code="timeout")
+            except (NotSupported, CannotRunHere) as error:
+                return _error(409, str(error), code="not-supported")
             except ClusterError as error:
-                return refused(409, str(error))
+                return _error(409, str(error))
 
         return guarded
 
@@ -326,7 +321,6 @@ class ControlApi:
             self._waits.pop().reschedule(0)
         await self._cluster.applications.cancel()
         await self.traffics.stop_all()
-        await self.keys.close()
 
     async def _nodes(self) -> list[tuple[dict[str, Any], Sequence[NodeStatus]]]:
         """Query every node, and return a (JSON description, Raft group statuses) pair for each.
@@ -539,7 +533,7 @@ class ControlApi:
     async def verify_run(self, asked: VerifyRequest, doubts: Sequence[str] = ()) -> dict[str, Any]:
         """Suspend the faults of `--faults`, and make the check of `Verification.verify`."""
         async with self._without_planned_faults():
-            doubts = [*doubts, self.planned.error] if self.planned and self.planned.error else doubts
+            doubts = [*doubts, *self.planned.doubts()] if self.planned else doubts
             verdict = await self.verification.verify(**msgspec.structs.asdict(asked), doubts=doubts)
         self.is_verified = True
         return verdict
@@ -619,6 +613,11 @@ class ControlApi:
                 await asyncio.sleep(EVENTS_PAUSE_S)
 
         return StreamingResponse(lines(), media_type="application/x-ndjson")
+
+
+def _error(status: int, message: str, **fields: Json) -> Response:
+    """Return an error response. A test prints its message, which may hold a key or a node's output."""
+    return JsonResponse({"error": printable(message), **fields}, status)
 
 
 async def _internal(request: Request, error: Exception) -> Response:

@@ -18,6 +18,7 @@ from seatrial.harness.environments.local.projects import unreached_services
 from seatrial.harness.faults.messages import Messages
 from seatrial.harness.faults.plan import parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.trial.judge.conditions import Claims, excused_kinds
 from seatrial.harness.trial.judge.fault_effects import missing_effect
 from seatrial.harness.trial.judge.verdict import fault_counts
 from seatrial.harness.trial.settings.model import Trial
@@ -116,16 +117,23 @@ class PlannedFaults:
                 return
             await asyncio.sleep(POLL_S)
 
+    def doubts(self) -> list[str]:
+        """Return why the faults so far are no evidence: a kind has not taken effect, or they have ended early."""
+        events = self._cluster.records.faults
+        excused = excused_kinds(Claims(kinds=dict.fromkeys(self.kinds, "")), events)
+        advice = ": let the command run longer, or ask for fewer faults"
+        missing = [missing_effect(kind, events, if_absent=advice) for kind in self.kinds if kind not in excused]
+        return [text for text in (*missing, self.error) if text]
+
     def describe(self) -> list[str]:
-        """Return lines that count the faults that took effect, and explain those that did not."""
+        """Return lines that count the faults that took effect, and name the services that none has reached."""
         events = self._cluster.records.faults
         injected, bit = fault_counts(events)
         counts = ", ".join(f"{kind} {bit.get(kind, 0)}/{injected.get(kind, 0)}" for kind in self.kinds)
         lines = [f"faults that took effect: {counts}"]
-        lines += [missing_effect(kind, events, if_absent=" before the end") for kind in self.kinds]
         if services := unreached_services(self._cluster.driver, events):
             lines.append(f"no fault reached {', '.join(services)}")
-        return [line for line in (*lines, self.error) if line]
+        return lines
 
 
 async def _is_set_within(event: asyncio.Event, timeout_s: float) -> bool:

@@ -7,7 +7,7 @@ POST   /nodes/ACTION               {"nodes": [1, 2]}: kill, terminate, start, re
                                    power-failure or expect-crash
 POST   /transfer                   {"node": 2}: make this node the leader
 POST   /kv/put, /kv/get, /kv/delete    {"key": "x", "value": "1", "via": 2}: use the system's own client
-POST   /kv/unchecked               {"keys": ["own-*"]}: the test changes these keys with another client
+POST   /kv/unchecked               {"keys": ["own-*"]}: the test changes these keys or topics with another client
 POST   /topics                     {"topic": "t", "partitions": 2}: create a Kafka topic whose records are checked
 POST   /topics/produce, /topics/fetch, /topics/leader    {"topic": "t", "partition": 0, "value": "a"}
 """
@@ -30,7 +30,6 @@ from seatrial.inputs.structs import parse_struct_json
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.lifetimes.cancellation import finish_all
 from seatrial.scenario import ScenarioCluster
-from seatrial.scenario.control.active_faults import ActiveFaults
 from seatrial.scenario.control.keys import Keys
 from seatrial.scenario.control.leadership import transfer_leadership
 from seatrial.scenario.control.topics import Topics
@@ -110,10 +109,9 @@ def require_nodes(cluster: ScenarioCluster, nodes: Iterable[int]) -> None:
 class ScriptedRoutes:
     """The handlers of these routes. `ControlApi` adds them, with its checks of access and its errors."""
 
-    def __init__(self, cluster: ScenarioCluster, faults: ActiveFaults, keys: Keys, topics: Topics) -> None:
+    def __init__(self, cluster: ScenarioCluster, keys: Keys) -> None:
         self._cluster = cluster
-        self._faults = faults
-        self._topics = topics
+        self._topics = Topics(cluster)
         self._keys = keys
 
     async def status(self, request: Request) -> Response:
@@ -146,8 +144,7 @@ class ScriptedRoutes:
         actions: Mapping[str, Callable[[int], Awaitable[object]]] = {
             "kill": cluster.kill,
             "terminate": cluster.terminate,
-            # Unlike in pytest, a start does not excuse an earlier crash. Only `expect-crash` does.
-            "start": lambda node: cluster._start_again(node, body.timeout_s),
+            "start": lambda node: cluster.start(node, body.timeout_s),
             "restart": lambda node: cluster.restart(node, body.timeout_s),
             "pause": cluster.pause,
             "resume": cluster.resume,
@@ -165,7 +162,7 @@ class ScriptedRoutes:
         require_nodes(cluster, body.nodes)
         nodes = list(dict.fromkeys(body.nodes))
         if name == PowerFailure.name:
-            await self._faults.cut_power(nodes)
+            await cluster.power_failure(nodes)
         else:
             await finish_all(map(actions[name], nodes))
         return JsonResponse({})
@@ -178,8 +175,7 @@ class ScriptedRoutes:
 
     async def put(self, request: Request) -> Response:
         body = parse_struct_json(await request.body(), PutRequest)
-        async with self._faults.data_reach.watching_write():
-            await self._keys.put(body.key, body.value, **self._how(body))
+        await self._keys.put(body.key, body.value, **self._how(body))
         return JsonResponse({})
 
     async def get(self, request: Request) -> Response:
@@ -192,7 +188,7 @@ class ScriptedRoutes:
         return JsonResponse({})
 
     async def unchecked(self, request: Request) -> Response:
-        self._keys.leave_unchecked(parse_struct_json(await request.body(), UncheckedRequest).keys)
+        self._cluster.unchecked(*parse_struct_json(await request.body(), UncheckedRequest).keys)
         return JsonResponse({})
 
     async def create_topic(self, request: Request) -> Response:
@@ -202,8 +198,7 @@ class ScriptedRoutes:
 
     async def produce(self, request: Request) -> Response:
         body = parse_struct_json(await request.body(), ProduceRequest)
-        async with self._faults.data_reach.watching_write():
-            offset = await self._topics.produce(body.topic, body.partition, body.value, **self._how(body))
+        offset = await self._topics.produce(body.topic, body.partition, body.value, **self._how(body))
         return JsonResponse({"offset": offset})
 
     async def fetch(self, request: Request) -> Response:

@@ -18,7 +18,7 @@ from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.scripted.errors import CheckFailed
-from seatrial.harness.trial.settings.resolver import default_workloads, register_level_of
+from seatrial.harness.trial.settings.resolver import default_workloads
 from seatrial.harness.workloads import registry
 from seatrial.harness.workloads.base import SetupFailed
 from seatrial.history import Json
@@ -26,9 +26,11 @@ from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.control.active_faults import ActiveFault, Remarks
+from seatrial.scenario.final_check import judge_traffic, unhealed_faults, unknown
 from seatrial.scenario.messages import unmatched_filters
 from seatrial.scenario.reports import write_run
 from seatrial.scenario.traffic import Traffic
+from seatrial.text.terminal import printable
 
 
 class Traffics:
@@ -45,9 +47,8 @@ class Traffics:
         self._about = about
         self._numbers = itertools.count(1)
         self._blocks: dict[int, AsyncExitStack] = {}
-        self._client_errors: dict[int, str] = {}
+        self.client_errors: dict[int, str] = {}
         self._judging = asyncio.Lock()
-        self._judged: set[int] = set()
 
     async def start(self, workloads: Sequence[str], rate: float, consistency: str | None) -> int:
         """Start workloads, by default the system's own, and return their id. Raises ValueError or ClusterError."""
@@ -57,8 +58,6 @@ class Traffics:
             if name not in known:
                 raise ValueError(unknown_name_message("workload", name, sorted(known)))
         names = dict.fromkeys(workloads or default_workloads(driver))
-        if consistency is None and not {"kv", "set"}.isdisjoint(names):
-            consistency = register_level_of(driver)
         block = AsyncExitStack()
 
         async def enter() -> Traffic:
@@ -76,7 +75,7 @@ class Traffics:
     def describe(self, number: int) -> dict[str, Any]:
         traffic = self.by_id[number]
         described = {"id": number, "running": traffic.ended_ns is None, "acknowledged": traffic.acknowledged}
-        return described | ({"failure": self._client_errors[number]} if number in self._client_errors else {})
+        return described | ({"failure": self.client_errors[number]} if number in self.client_errors else {})
 
     def performance(self, number: int, fault: ActiveFault | None) -> dict[str, Any]:
         """Describe the whole traffic, or its parts before, during and after a fault. An empty part is None."""
@@ -109,7 +108,7 @@ class Traffics:
         try:
             await self._blocks[number].aclose()
         except Exception as error:
-            self._client_errors[number] = _describe_failure(error)
+            self.client_errors[number] = _describe_failure(error)
 
     async def stop_all(self) -> None:
         await asyncio.gather(*map(self.stop, self.by_id))
@@ -118,46 +117,25 @@ class Traffics:
         """Stop and check a traffic, write its report, and return verdict.json with a summary and warnings."""
         async with self._judging:
             await self.stop(number)
-            self._judged.add(number)
-            verdicts = await self._judge(self.by_id[number], timeout_s)
-            verdicts += map(_unknown, filter(None, [*remarks.doubts, self._client_errors.get(number)]))
+            verdicts = await judge_traffic(self._cluster, self.by_id[number], timeout_s)
+            verdicts += map(unknown, filter(None, [*remarks.doubts, self.client_errors.get(number)]))
             await self._cluster.sample_statuses()
             failed = [verdict for verdict in verdicts if verdict.validity is not Validity.VALID]
-            warnings = [*self.take_warnings(self.by_id[number].began_ns), *remarks.warnings, *self._unhealed()]
-            added = {"summary": str(CheckFailed(failed)), "warnings": warnings}
+            warnings = [
+                *self.take_warnings(self.by_id[number].began_ns),
+                *remarks.warnings,
+                *unhealed_faults(self._cluster),
+            ]
+            added = {"summary": str(CheckFailed(failed)), "warnings": [*map(printable, warnings)]}
             try:
                 return self._write(verdicts) | added
             except OSError as error:
                 raise ClusterError(f"cannot write the report: {error}\n{added['summary']}".strip()) from error
 
-    async def judge_remaining(self, timeout_s: float) -> list[Verdict]:
-        """Check the stopped traffics that have no verdict yet. The cluster's records keep the verdicts."""
-        async with self._judging:
-            verdicts = [_unknown(error) for error in self._client_errors.values()]
-            for number in sorted(self.by_id.keys() - self._judged):
-                self._judged.add(number)
-                verdicts += await self._judge(self.by_id[number], timeout_s)
-            return verdicts
-
-    async def _judge(self, traffic: Traffic, timeout_s: float) -> list[Verdict]:
-        records = self._cluster.records
-        earlier, records.verdicts = records.verdicts, []  # Those belong to other tests.
-        try:
-            await traffic.assert_valid(timeout_s)
-        except CheckFailed as failure:
-            records.verdicts += [verdict for verdict in failure.verdicts if verdict not in records.verdicts]
-        except Exception as error:
-            cause = str(error) if isinstance(error, ClusterError) else plugins.where(error)
-            records.verdicts.append(_unknown("; ".join([f"the check did not finish: {cause}", *self._unhealed()])))
-            self._cluster.node_checks.add_to_failed_test()
-        finally:
-            verdicts, records.verdicts = records.verdicts, earlier + records.verdicts
-        return verdicts
-
     def take_warnings(self, since_ns: int) -> list[str]:
         """Return the warnings on the nodes, and on the faults since a time."""
         checks = self._cluster.node_checks
-        warnings = [problem.describe() for problem in (*checks.dead_threads, *checks.warnings.values())]
+        warnings = [problem.describe() for problem in checks.warnings.values()]
         warnings += [omission.text for omission in checks.omissions()]
         checks.warnings.clear()
         if all(other.ended_ns is not None for other in self.by_id.values()):
@@ -174,11 +152,6 @@ class Traffics:
                 warnings.append(f"the fault '{event.description}' did not reach all data: {note}")
         return warnings
 
-    def _unhealed(self) -> list[str]:
-        latest = {event.id: event for event in self._cluster.records.faults}
-        active = [event.description for event in latest.values() if event.type == "inject"]
-        return [f"the fault '{description}' is still active, so heal it first" for description in active]
-
     def _write(self, verdicts: Sequence[Verdict]) -> dict[str, Any]:
         self._directory.mkdir(parents=True, exist_ok=True)
         run = RunDirectory(Path(tempfile.mkdtemp(prefix=time.strftime("%Y%m%d-%H%M%S-up-"), dir=self._directory)))
@@ -188,7 +161,3 @@ class Traffics:
 
 def _describe_failure(error: Exception) -> str:
     return f"a workload failed: {plugins.where(error)}"
-
-
-def _unknown(reason: str) -> Verdict:
-    return Verdict(checker="test", validity=Validity.UNKNOWN, reason=reason)

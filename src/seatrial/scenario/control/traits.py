@@ -7,7 +7,7 @@ from seatrial.harness.cluster.driver import operations_lack, options_lack
 from seatrial.harness.trial.settings.resolver import register_level_of
 from seatrial.history import Json
 from seatrial.scenario import ScenarioCluster
-from seatrial.scenario.control.tracking import sees_all_writes
+from seatrial.scenario.tracking import sees_all_writes
 
 
 def traits_of(cluster: ScenarioCluster) -> dict[str, Json]:
@@ -18,7 +18,7 @@ def traits_of(cluster: ScenarioCluster) -> dict[str, Json]:
         "has_topics": all(endpoint.kafka for endpoint in endpoints),
         "changes_members": _supports(cluster, "membership"),
         "transfers_leadership": bool(driver.tells_leader) and _supports(cluster, "transfers"),
-        "loses_power": sees_all_writes(cluster),
+        "loses_power": sees_all_writes(cluster._inner),
         "key_group": cluster.kv.group,
         "consistency": register_level_of(driver) or LINEARIZABLE,
         "survives_on_all_nodes": list(driver.survives_on_all_nodes),

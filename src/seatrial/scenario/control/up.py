@@ -27,8 +27,8 @@ from seatrial import __version__
 from seatrial.applications.process import FAULTS, default_name
 from seatrial.checkers.base import Verdict, merge
 from seatrial.exit_status import EXIT_STATUS, print_error
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
-from seatrial.harness.cluster.machine_faults import GUARDED, NEEDS
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
+from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.cluster.node import KafkaLogin
 from seatrial.harness.cluster.spec import ENVIRONMENTS
 from seatrial.harness.drivers import registry as drivers
@@ -42,7 +42,7 @@ from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.machine_faults import machine_lacks, needed_at_start
 from seatrial.harness.environments.local.nodes import http_client
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.output.view.http import listen, served, url_of
+from seatrial.harness.output.view.http import for_own_user, listen, served, url_of
 from seatrial.harness.recorder.session import ADDRESS_VARIABLE, RecordingSession
 from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.harness.trial.judge.checking import verdict_of_exits
@@ -57,13 +57,13 @@ from seatrial.history import Json
 from seatrial.inputs import plugins
 from seatrial.lifetimes import cancellation
 from seatrial.scenario import ScenarioCluster, local
-from seatrial.scenario.control.active_faults import NOT_REQUESTED
 from seatrial.scenario.control.api import API_VERSION, ControlApi, VerifyRequest, describe, ports_of
 from seatrial.scenario.control.planned_faults import PlannedFaults
-from seatrial.scenario.control.tracking import Started, tracked_if_harmless
 from seatrial.scenario.control.traits import traits_of
-from seatrial.scenario.control.verification import failed_test, new_run_path, unknown
+from seatrial.scenario.control.verification import new_run_path
+from seatrial.scenario.final_check import recorded_verdicts, unknown
 from seatrial.scenario.reports import describe_system
+from seatrial.scenario.tracking import is_tracked
 from seatrial.text.terminal import printable, printable_line
 
 StartGuard: TypeAlias = Callable[[], AbstractAsyncContextManager[None]]
@@ -92,7 +92,7 @@ class UpOptions:
         topics: The topics to create, each with its number of partitions.
         control: The address of the control API.
         faults: The kinds of faults to inject while the cluster runs, in plans that are generated from `seed`.
-        command: A command to run against the cluster.
+        command: A command to run against the cluster. The final check follows it.
         applications: The shell commands of the application's programs, which run as long as the cluster.
         record: The file in which to record the requests of clients.
         replaces_recording: Whether that file may exist.
@@ -100,7 +100,7 @@ class UpOptions:
             that request counts as a failure.
         installs: Whether to run the `install` command of the system's file first.
         tracks_writes: Whether a power failure can lose any write since a node's start. None means that it can in the
-            cluster of a test, unless the tracking could harm that.
+            cluster of a test.
         out: The directory for the runs that are kept.
         ends_with_stdin: Whether to stop at the end of the standard input.
     """
@@ -218,26 +218,25 @@ async def _live(options: UpOptions, ending: Ending) -> int:
     runs = options.out or (options.directory or Path()) / "runs"
     cluster_seed = seed if options.faults else options.seed or 0
     keep_logs_in = None if options.directory else new_run_path(runs, options.test)
-    async with _started(options, cluster_seed, start_guard, keep_logs_in) as (cluster, why_untracked):
-        about = _about(options, cluster, tracks_writes=cluster.machines.tracks_writes_from_start)
+    async with _started(options, cluster_seed, start_guard, keep_logs_in) as cluster:
+        about = _about(options, cluster)
         control = ControlApi(cluster, options.token, options.user_faults, runs=runs, about=about, test=options.test)
-        control.faults.why_untracked = why_untracked
-        if options.tracks_writes is None and "power" not in host_needs():
-            _end_tracking_on_harm(options, cluster, control, about)
         control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
         names = [*(trial.faults if trial else ()), *map(":".join, of_programs)]
         planned_line = f"faults={','.join(names)}  --seed {seed}"
         try:
             await _prepare(options, cluster)
-            if options.test or options.tracks_writes:
-                await control.faults.data_reach.note_start()
-            async with served(control.app, listening), AsyncExitStack() as stack:
+            if options.test or options.command or options.tracks_writes:  # An election is no write of the test.
+                await cluster.data_reach.note_start()
+            app = control.app if options.token else for_own_user(control.app)
+            async with served(app, listening), AsyncExitStack() as stack:
                 if session:
                     address = await stack.enter_async_context(session.recording(cast(ProcessCluster, cluster._inner)))
                     cluster.variables = {**cluster.variables, ADDRESS_VARIABLE: str(address)}
                 for text in options.applications:
                     await stack.enter_async_context(cluster.application(text))
                 status = await _serve(options, cluster, control, listening, ending, planned_line)
+                await cluster.node_checks.try_hang_ups()
                 cluster.node_checks.excuse_expected()
                 crashes = cluster.crashes()  # A fault decides at its end whether it explains an exit.
             if not (crashes or options.test):
@@ -247,11 +246,9 @@ async def _live(options: UpOptions, ending: Ending) -> int:
         except (ClusterError, SetupFailed, CheckFailed) as error:
             _keep(control, [] if isinstance(error, CheckFailed) else [unknown(str(error))])
             raise
-        for crash in () if options.test and control.is_verified else crashes:  # A verdict has already reported them.
+        for crash in () if control.is_verified else crashes:  # A verdict has already reported them.
             print_error(str(crash))
-        if status and not (ending.requested.is_set() or crashes):
-            _keep(control, [failed_test(f"`{shlex.join(options.command)}` exited with status {status}")])
-        elif (crashes or options.test) and not control.is_verified:
+        if (crashes or options.test) and not control.is_verified:
             _keep(control, [unknown(NOT_FINISHED)] if options.test else [])
     return EXIT_STATUS[verdict_of_exits(crashes).validity.name] if crashes else status
 
@@ -259,64 +256,28 @@ async def _live(options: UpOptions, ending: Ending) -> int:
 @asynccontextmanager
 async def _started(
     options: UpOptions, seed: int, start_guard: StartGuard, keep_logs_in: Path | None
-) -> AsyncIterator[Started]:
+) -> AsyncIterator[ScenarioCluster]:
     """Run a cluster during the block, and start each of its nodes within `start_guard`."""
-    needs = host_needs()
-
-    @asynccontextmanager
-    async def start(tracks_writes: bool) -> AsyncIterator[ScenarioCluster]:
-        async with local(
-            system=options.system,
-            version=options.version,
-            environment=options.environment,
-            nodes=options.nodes,
-            options=_options(options),
-            directory=options.directory,
-            keep_logs_in=keep_logs_in,
-            needs=needs | ({"power", GUARDED} if tracks_writes else set()),
-            well_known=not options.test,  # A late client of one test must not reach the cluster of the next.
-            seed=seed,
-        ) as cluster:
-            if options.test:
-                await _economize(cluster)
-            yield cluster
-
+    life = local(
+        system=options.system,
+        version=options.version,
+        environment=options.environment,
+        nodes=options.nodes,
+        options=_options(options),
+        directory=options.directory,
+        keep_logs_in=keep_logs_in,
+        needs=host_needs(),
+        track_writes=bool(options.test) if options.tracks_writes is None else options.tracks_writes,
+        well_known=not options.test,  # A late client of one test must not reach the cluster of the next.
+        seed=seed,
+    )
     async with AsyncExitStack() as stack:
         async with start_guard():
-            if why_untracked := _why_untracked(options):
-                started = Started(await stack.enter_async_context(start(False)), why_untracked)
-            elif options.tracks_writes or "power" in needs:  # A host that cannot attach the filter later always tracks.
-                started = Started(await stack.enter_async_context(start(True)), "")
-            else:
-                started = await stack.enter_async_context(tracked_if_harmless(start, keep_logs_in))
-        cast(ProcessCluster, started.cluster._inner).start_guard = start_guard
-        yield started
-
-
-def _end_tracking_on_harm(
-    options: UpOptions, cluster: ScenarioCluster, control: ControlApi, about: dict[str, Json]
-) -> None:
-    """Let a node that the tracking makes exit start again. The `replay` line in `about` then omits the tracking."""
-    replay = _about(options, cluster, tracks_writes=False)["replay"]
-
-    def note(exited: NodeExited) -> None:
-        control.faults.note_harm_by_tracking(exited)
-        about["replay"] = replay
-
-    inner = cast(ProcessCluster, cluster._inner)
-    inner.on_harm_by_tracking = note
-    control.before_request = inner.await_harmed_nodes  # A test does not expect such a node to be down.
-
-
-def _why_untracked(options: UpOptions) -> str:
-    """Return the reason not even to try tracking the writes, or an empty string."""
-    if options.tracks_writes is False:
-        return "the cluster has the flag --no-track-writes"
-    if options.tracks_writes is None and not options.test:
-        return NOT_REQUESTED
-    if options.tracks_writes is None and options.directory:  # It could not be cleared for a second start.
-        return "the cluster has the flag --directory without --track-writes"
-    return machine_lacks("power") or ""
+            cluster = await stack.enter_async_context(life)
+        cast(ProcessCluster, cluster._inner).start_guard = start_guard
+        if options.test:
+            await _economize(cluster)
+        yield cluster
 
 
 async def _install(options: UpOptions) -> StartGuard:
@@ -369,7 +330,7 @@ async def _serve(
     ending: Ending,
     planned_line: str,
 ) -> int:
-    """Announce the cluster, serve until the end, and heal the faults. Return the exit status of the command."""
+    """Announce the cluster, serve until the end, and heal the faults. Return the exit status."""
     rates = asyncio.create_task(control.keep_rates())
     try:
         # Between a test's own waits, the statuses could otherwise miss two leaders of one term.
@@ -386,25 +347,44 @@ async def _serve(
                     await asyncio.wait_for(ending.requested.wait(), WATCH_INTERVAL_S)
                     break
             status = await _stop_command(command)
+            is_interrupted = ending.requested.is_set() or _ends_by_crash(cluster, control)
             if options.test and ending.by_stdin and not control.is_verified:
-                await _verify_unfinished(control)
+                status = await _verify_unfinished(control)
+            elif command and not is_interrupted:
+                status = await _verify_command(options, control, status)
     finally:
         rates.cancel()
     await control.stop()
     if control.planned:
         await control.planned.stop(for_good=True)
-        print(printable("\n".join(control.planned.describe())), file=sys.stderr, flush=True)
+        lines = [*control.planned.describe(), *([] if control.is_verified else control.planned.doubts())]
+        print(printable("\n".join(lines)), file=sys.stderr, flush=True)
     with suppress(ClusterError) if options.test else nullcontext():  # The verdict of a test reports such a failure.
         await control.faults.end_all()
     _print_exits(cluster)
     unmatched = cluster.node_checks.take_unmatched_filters()
-    for text in () if options.test and control.is_verified else unmatched:  # A verdict has already listed them.
+    for text in () if control.is_verified else unmatched:  # A verdict has already listed them.
         print(printable(f"warning: {text}"), file=sys.stderr, flush=True)
     return status
 
 
-async def _verify_unfinished(control: ControlApi) -> None:
-    """Check the cluster of a test that has left without a final check, and keep its logs and its report."""
+async def _verify_command(options: UpOptions, control: ControlApi, status: int) -> int:
+    """Make the final check after the command has exited with `status`. Return that, or else the verdict's status."""
+    await control.stop()
+    if control.planned:
+        await control.planned.stop(for_good=True)
+    failure = f"`{shlex.join(options.command)}` exited with status {status}" if status else ""
+    verdict = await control.verify_run(VerifyRequest(failure=failure))
+    lines = [*(f"warning: {text}" for text in verdict["warnings"]), verdict["findings"]]
+    for line in filter(None, lines):
+        print(line, file=sys.stderr, flush=True)
+    if verdict["run_directory"]:
+        _print_paths(verdict)
+    return status or EXIT_STATUS[verdict["validity"]]
+
+
+async def _verify_unfinished(control: ControlApi) -> int:
+    """Check the cluster of a test that has left without a final check, keep its files, and return the exit status."""
     try:
         async with asyncio.timeout(UNFINISHED_CHECK_S):
             verdict = await control.verify_run(VerifyRequest(timeout_s=UNFINISHED_STEP_S), doubts=[NOT_FINISHED])
@@ -413,22 +393,20 @@ async def _verify_unfinished(control: ControlApi) -> None:
         print(reason, file=sys.stderr, flush=True)
         _keep(control, [unknown(reason)])
         control.is_verified = True
-    else:
-        _print_paths(verdict)
+        return EXIT_STATUS["UNKNOWN"]
+    _print_paths(verdict)
+    return EXIT_STATUS[verdict["validity"]]
 
 
 def _ends_by_crash(cluster: ScenarioCluster, control: ControlApi) -> bool:
     """Return whether a node has exited without a fault that allows it, and no verdict of a test can report that."""
-    if control.expects_verdict:
-        return False
-    cluster.node_checks.excuse_expected()
-    return any(not cluster.may_exit[crash.node or 0] for crash in cluster.crashes())
+    return not control.expects_verdict and bool(cluster.node_checks.crashes())
 
 
 def _keep(control: ControlApi, verdicts: Sequence[Verdict]) -> None:
     """Keep the logs and a report after a failure, and print their paths."""
     try:
-        kept = control.verification.keep([*verdicts, *control.verification.recorded_verdicts()])
+        kept = control.verification.keep([*verdicts, *recorded_verdicts(control._cluster)])
     except OSError as error:
         text = f"the logs and the report could not be kept: {error}; choose another directory with --out"
         print(printable(text), file=sys.stderr, flush=True)
@@ -442,14 +420,14 @@ def _print_paths(kept: Mapping[str, Any]) -> None:
     print(*map(printable, lines), sep="\n", file=sys.stderr, flush=True)
 
 
-def _about(options: UpOptions, cluster: ScenarioCluster, *, tracks_writes: bool) -> dict[str, Json]:
+def _about(options: UpOptions, cluster: ScenarioCluster) -> dict[str, Json]:
     """Return the fields of verdict.json that describe the cluster."""
     environment = cluster.driver.required_environment or options.environment
     words = ["seatrial", "up", "--system", options.system, "--nodes", str(len(cluster.nodes)), "--env", environment]
     words += ["--seed", str(cluster.seed), *(f"--option={name}={value}" for name, value in options.options.items())]
     words += ["--system-version", options.version] if options.version else []
     words += ["--faults", ",".join(options.faults)] if options.faults else []
-    words += ["--track-writes"] if tracks_writes else []
+    words += ["--track-writes"] if is_tracked(cluster._inner) else []
     replay = shlex.join([*words, "--", *options.command] if options.command else words)
     about = describe_system(cluster, options.system, options.version) | ({"test": options.test} if options.test else {})
     return about | {"seed": cluster.seed, "replay": replay, "nodes": len(cluster.nodes), "environment": environment}

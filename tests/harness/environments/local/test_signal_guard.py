@@ -122,20 +122,19 @@ def test_the_filter_alone_makes_those_calls_fail(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("statements", "signals", "is_traced"),
+    ("statements", "is_traced"),
     [
-        (CATCHES, [signal.SIGUSR1], True),
-        (f"{CATCHES}; signal.siginterrupt(signal.SIGUSR1, False)", [], True),
-        (f"{CATCHES}; os.execvp('sh', ['sh', '-c', 'mkdir ready; sleep 600; exit'])", [], False),
-        ("signal.signal(signal.SIGTERM, print); signal.signal(signal.SIGUSR1, signal.SIG_IGN)", [], False),
+        (CATCHES, True),
+        (f"{CATCHES}; signal.siginterrupt(signal.SIGUSR1, False)", True),
+        (f"{CATCHES}; os.execvp('sh', ['sh', '-c', 'mkdir ready; sleep 600; exit'])", False),
+        ("signal.signal(signal.SIGTERM, print); signal.signal(signal.SIGUSR1, signal.SIG_IGN)", False),
     ],
     ids=["harmful", "mended", "another program", "harmless"],
 )
-def test_only_a_harmful_handler_gets_a_guard(tmp_path, statements, signals, is_traced):
+def test_only_a_harmful_handler_gets_a_guard(tmp_path, statements, is_traced):
     async def run():
         async with opened(tmp_path) as bench:
             node = await started(bench, statements)
-            assert await bench.disks.harmful_signals(1) == signals
             assert bool(tracer_of(node.pid)) == is_traced
 
     asyncio.run(run())

@@ -8,11 +8,9 @@ import sys
 import httpx
 import pytest
 from tests import warm
-from tests.harness.planted.table import HERE, write_shared_log
+from tests.harness.planted.table import write_shared_log
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
-
-STORE = HERE / "shared_log.py"
 
 
 def python(directory, *arguments):
@@ -43,11 +41,12 @@ async def test_unnoticed_fails(cluster):
     cluster.expect_crash(1)
     await abort(cluster, 2)
 
-async def test_examined_passes(cluster):
+async def test_examined_fails(cluster):
     await abort(cluster, 2)
     assert [crash.node for crash in cluster.crashes()] == [2]
 
 async def test_started_again_passes(cluster):
+    cluster.expect_crash(2)
     await abort(cluster, 2)
     await cluster.start(2)
     async with cluster.inject("kill-all") as crash:
@@ -55,7 +54,7 @@ async def test_started_again_passes(cluster):
     await cluster.statuses()
     cluster.check()
 
-async def test_own_signal_passes(cluster):
+async def test_own_signal_fails(cluster):
     os.kill(cluster.node_state(2).pid, signal.SIGKILL)
     await until_down(cluster, 2)
 
@@ -67,7 +66,7 @@ async def test_expected_passes(cluster):
     cluster.check()
 
 @shared
-async def test_last_of_module_errs(cluster):
+async def test_last_of_module_fails(cluster):
     await abort(cluster, 2)
     assert cluster.crashes()
 """
@@ -78,9 +77,8 @@ def test_a_crash_fails_a_test_unless_the_test_accounts_for_it(tmp_path):
     (tmp_path / "test_crashes.py").write_text(CRASHES)
     done = python(tmp_path, "pytest", "-p", "no:asyncio", "--cluster-env=local", "test_crashes.py")
     assert done.returncode == 1, done.stdout + done.stderr
-    assert "1 failed, 5 passed, 1 error" in done.stdout, done.stdout
-    assert "FAILED test_crashes.py::test_unnoticed_fails" in done.stdout
-    assert "ERROR test_crashes.py::test_last_of_module_errs" in done.stdout
+    assert "4 failed, 2 passed" in done.stdout, done.stdout
+    assert "_passes" not in done.stdout, done.stdout
     assert "verdict: INVALID: node 2 " in done.stdout
 
 
@@ -95,14 +93,3 @@ def test_up_ends_with_the_verdict_on_a_crash(tmp_path):
             assert process.wait(60) == 1
         finally:
             process.terminate()
-
-
-def test_a_test_names_a_dead_thread_and_still_passes(tmp_path):
-    write_shared_log(tmp_path / "store.toml", "none")
-    dying = "import threading; threading.Thread(target=lambda: 1 / 0).start()\n"
-    (tmp_path / "store.py").write_text(dying + STORE.read_text())
-    (tmp_path / "store.toml").write_text((tmp_path / "store.toml").read_text().replace(str(STORE), "{here}/store.py"))
-    (tmp_path / "test_store.py").write_text("async def test_idle(cluster):\n    await cluster.statuses()\n")
-    options = "-p", "no:asyncio", "-W", "error", "--cluster-env=local", "--cluster-system=store.toml"
-    done = python(tmp_path, "pytest", *options, "test_store.py")
-    assert done.returncode == 0 and "a thread of node 1 died of ZeroDivisionError" in done.stdout, done.stdout

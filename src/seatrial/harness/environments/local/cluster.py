@@ -60,7 +60,6 @@ class ProcessCluster(Nodes, Cluster):
         self.machines = self._local
         self.record_files = self._local.record_files
         self.disk_calls = self._local.disk_calls
-        self.was_harmed_by_tracking = self._local.was_harmed_by_tracking
         # Allocates the addresses and links of a node that is added later. It is None if the cluster has no links.
         self.make_place: Callable[[int], Awaitable[Node]] | None = None
         # It gives a new node the same kind of addresses as the others have, and returns the places of all nodes.
@@ -69,9 +68,6 @@ class ProcessCluster(Nodes, Cluster):
         self.network: Network | None = None
         # Each later start of a node takes place in a block of this context manager.
         self.start_guard: Callable[[], AbstractAsyncContextManager[None]] = nullcontext
-        # If it is set, an exit that the tracking of writes has caused is no crash. That exit ends the tracking and is
-        # passed to this function, and the node starts again.
-        self.on_harm_by_tracking: Callable[[NodeExited], None] | None = None
         self._filters: list[NodeFilters] = []  # filters of the active faults
         self._filter_numbers = itertools.count(1)
         # For each node, the task that tells the proxies of its last exit.
@@ -79,7 +75,6 @@ class ProcessCluster(Nodes, Cluster):
         # (node, incarnation) -> the time until which an exit is excused, and the fault that excuses it.
         self._grace: dict[tuple[int, int], tuple[float, str]] = {}
         self._restarts: dict[int, asyncio.Task[None]] = {}
-        self._harmed: set[int] = set()  # the nodes that were passed to `on_harm_by_tracking`
         self._closing = False
         self._command_s: dict[int, float] = {}  # the time that the last status command of each node took
         self._runs_status_command = isinstance(self.driver, TomlDriver) and self.driver.runs_command_for_status
@@ -339,22 +334,8 @@ class ProcessCluster(Nodes, Cluster):
             return
         if asyncio.get_running_loop().time() < until and exited.may_follow_io_error:
             exited.fault = fault
-        elif self.on_harm_by_tracking and self.was_harmed_by_tracking(exited):
-            exited.fault = "power-failure"  # The tracking is a part of that fault.
-            self._local.end_tracking()
-            self._harmed.add(node)
-            self.on_harm_by_tracking(exited)
-        else:
-            return
-        self.excuse_exit(exited)
-        self._restarts[node] = asyncio.ensure_future(self._restart_after_exit(node))
-
-    async def await_harmed_nodes(self) -> None:
-        """Wait for the restart of each node that the tracking has made exit. The start timeout limits the wait."""
-        while self._harmed:
-            node = min(self._harmed)
-            await asyncio.shield(self._restarts[node])
-            self._harmed.discard(node)
+            self.excuse_exit(exited)
+            self._restarts[node] = asyncio.ensure_future(self._restart_after_exit(node))
 
     async def _restart_after_exit(self, node: int) -> None:
         try:

@@ -20,10 +20,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.cluster.fatal_errors import cause_of_exit
 
 EINTR_TEXT: Final = re.compile(r"interrupted system call|\bEINTR\b|\b(?:errno|os error)[ =:]*4\b", re.IGNORECASE)
-NO_NEW_PRIVILEGES_TEXT: Final = re.compile(r"no.new.priv", re.IGNORECASE)
 LOG_LINES: Final = 20
 EXIT_S: Final = 1.0  # A node that gives up on an error exits within this time.
 NAMED_EXIT_S: Final = 10.0  # The longer limit that applies if the node's log mentions EINTR.
@@ -41,20 +39,6 @@ class Interruption:
 
     at: float = -math.inf  # The monotonic time.
     continued: bool = False  # Whether the node has used its files since.
-    was_exposed: bool = False  # Whether a guarded node had a process with a harmful handler but no guard.
-
-
-def reports_error_of_filter(exited: NodeExited, interruption: Interruption) -> bool:
-    """Return whether the fatal error in the log of a filtered node is one that the filter has caused.
-
-    This is enough evidence to excuse the exit. `Exposure.explain` needs less, because it only makes a verdict UNKNOWN.
-    """
-    if exited.exit_status < 0 and exited.exit_status != -signal.SIGABRT:
-        return False
-    error = cause_of_exit(exited.log_tail)
-    is_recent = not interruption.continued and time.monotonic() - interruption.at < NAMED_EXIT_S
-    was_interrupted = interruption.was_exposed and is_recent
-    return bool(NO_NEW_PRIVILEGES_TEXT.search(error) or (was_interrupted and EINTR_TEXT.search(error)))
 
 
 @dataclass(slots=True)

@@ -31,7 +31,7 @@ from seatrial.harness.cluster.machine_faults import (
     PowerCut,
     simulation_lacks,
 )
-from seatrial.harness.environments.local.interruptions import Exposure, Interruption, reports_error_of_filter
+from seatrial.harness.environments.local.interruptions import Exposure, Interruption
 from seatrial.harness.environments.local.linux import (
     clock_patch,
     disk_faults,
@@ -123,7 +123,6 @@ class LocalMachines(Machines):
         self._open_disks = partial(DiskCalls, processes, logs)
         self._disks: DiskCalls | None = None
         self._tracked: dict[int, int] = {}  # the process of each node whose writes are tracked for a power failure
-        self._started_tracked: set[int] = set()  # the nodes whose last start was under the filter for "power"
         self.exposures: defaultdict[int, Exposure] = defaultdict(Exposure)
         # A process can have only one tracer, so a node's guards must not begin or end while the harness traces it.
         self._tracing: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -141,29 +140,11 @@ class LocalMachines(Machines):
             return f"{exited.who} exited after {disk_faults.NAME}, without which its file system calls fail with ENOSYS"
         return exposure.explain(exited, self._disks.last_interruption(node), quiet_s)
 
-    def was_harmed_by_tracking(self, exited: NodeExited) -> bool:
-        """Return whether a node that was tracked from its start has exited on an error that the filter caused."""
-        if exited.node is None or exited.node not in self._started_tracked:
-            return False
-        return reports_error_of_filter(exited, self.disk_calls().last_interruption(exited.node))
-
     async def prepare_stop(self, node: int) -> None:
         """Keep the signals of a graceful stop from failing a filtered call of a node."""
         if self._is_guarded and self.exposures[node].starts_filtered:
             async with self._tracing[node]:
                 await self.disk_calls().ask(node, "guard_for_stop", processes=family(self._pid(node)))
-
-    def end_tracking(self) -> None:
-        """Stop tracking writes from the nodes' start. A running node keeps the filter until it exits."""
-        self._needs.discard("power")
-
-    async def prepare_start(self, node: int) -> None:
-        """Forget the tracked writes of a stopped node if its next writes will not be tracked."""
-        if self.tracks_writes_from_start:
-            self._started_tracked.add(node)
-        elif node in self._started_tracked:
-            self._started_tracked.remove(node)
-            await self.disk_calls().lose_writes(node, None)
 
     def close(self) -> None:
         """Release the resources. Call it after the nodes have exited."""

@@ -331,7 +331,6 @@ class Nodes(NodeGroup):
         logs = self.run.node(node)
         if self._local.images is not None:
             await cancellation.run_shielded(self._local.images.mount(this.place.directory))
-        await self._local.prepare_start(node)
         with suppress(OSError):  # A failure is harmless, because only the report reads this file.
             self.run.command_line(node).write_text(shlex.join(map(str, command.argv)) + "\n", errors="replace")
         this.assertion_file = self.new_assertion_file(logs)

@@ -13,13 +13,14 @@ from collections.abc import AsyncIterator, Iterator
 from importlib.resources import files
 
 import uvicorn
-from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response
 from starlette.routing import Route
+from starlette.types import ASGIApp, Receive, Scope, Send
 
 from seatrial.http_guard import cross_site_error
 from seatrial.inputs.addresses import is_loopback, parse_address, show_address
+from seatrial.socket_owners import OTHER_USER, is_own_user
 from seatrial.text.surrogates import encode_json
 
 PORTS_TRIED = 50
@@ -77,6 +78,18 @@ def refusal(request: Request, token: str) -> Response | None:
     return None if error is None else refused(403, error)
 
 
+def for_own_user(app: ASGIApp) -> ASGIApp:
+    """Return an application that refuses the connections of this host's other users."""
+
+    async def guarded(scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["client"] and is_own_user(scope["client"], scope["server"]):
+            await app(scope, receive, send)
+        else:
+            await refused(403, f"{OTHER_USER}; to admit others, give it --control-token")(scope, receive, send)
+
+    return guarded
+
+
 def listen(address: str, token: str, option: str) -> socket.socket:
     """Return a socket that listens on `address`, or on the next free port if that port is in use.
 
@@ -111,12 +124,19 @@ class _Server(uvicorn.Server):
 
 
 @contextlib.asynccontextmanager
-async def served(app: Starlette, listening: socket.socket) -> AsyncIterator[None]:
+async def served(app: ASGIApp, listening: socket.socket) -> AsyncIterator[None]:
     """Serve `app` on this socket during the block."""
     # Use h11, because Java's HTTP client offers an upgrade to HTTP/2 with each request, and uvicorn's other parser then
     # drops the body.
     config = uvicorn.Config(
-        app, http="h11", ws="none", log_config=None, log_level="error", lifespan="off", timeout_graceful_shutdown=1
+        app,
+        http="h11",
+        ws="none",
+        log_config=None,
+        log_level="error",
+        lifespan="off",
+        timeout_graceful_shutdown=1,
+        proxy_headers=False,  # A client could otherwise claim any address.
     )
     server = _Server(config)
     task = asyncio.create_task(server.serve(sockets=[listening]))

@@ -192,6 +192,10 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 raise BadTrial(f"a fault of the plan has no key {stray.key!r}")
             return cls.fields_of(table, path.resolve().parent) | _recording_beside(path)
         except OSError as error:
+            if isinstance(error, FileNotFoundError) and (path.parent / "verdict.json").exists():
+                raise BadTrial(
+                    f"{path.parent} is the result of a test, which has no trial; run the test again"
+                ) from None
             raise BadTrial(f"cannot read {path}: {error.strerror}") from error
         except ValueError as error:
             raise BadTrial(with_advice(f"{path}: {error}", misplaced)) from error

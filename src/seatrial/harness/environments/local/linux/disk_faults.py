@@ -300,13 +300,8 @@ class DiskCalls:
         if self._interruptions.closed:
             return Interruption()
         published = os.pread(self._interruptions.fileno(), layout.size, node * layout.size)
-        at, continued, was_exposed = layout.unpack(published.ljust(layout.size, b"\0"))
-        return Interruption(at, continued, was_exposed) if at else Interruption()
-
-    async def harmful_signals(self, node: int) -> list[int]:
-        """Return the signals that would make the file calls of a guarded node fail if it had no guards."""
-        signals: list[int] = (await self.ask(node, "harmful_signals"))["signals"]
-        return signals
+        at, continued = layout.unpack(published.ljust(layout.size, b"\0"))
+        return Interruption(at, continued) if at else Interruption()
 
     async def signals_seen(self, node: int) -> int:
         """Return how many signals the guards of a node have seen."""

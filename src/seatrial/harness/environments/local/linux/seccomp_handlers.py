@@ -3,7 +3,7 @@
 A handler is *harmful* if it could make a filtered call fail with EINTR (see `signal_guard`). The supervisor imports
 this module, so it uses only the standard library.
 
-Invariant: a process has its guard before such a handler can run, unless the node `is_exposed`.
+Invariant: a process has its guard before such a handler can run, unless the host forbids tracing it.
 """
 
 from __future__ import annotations
@@ -11,11 +11,12 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from seatrial.engine.blocks.marks import has_any_mark
-from seatrial.harness.environments.local.linux.seccomp_calls import REJECTIONS, Call, signals_in, status_field
+from seatrial.harness.environments.local.linux.seccomp_calls import Call, signals_in, status_field
 from seatrial.harness.environments.local.linux.signal_guard import fork_guard, shared_counter
 
 SA_RESTART: Final = 0x10000000
@@ -39,19 +40,18 @@ class HarmfulHandlers:
         self._installed: dict[int, set[int]] = {}  # the processes that have installed one, by signal
         self._guards: set[int] = set()
         self._signals_seen = shared_counter()
-        self._may_lack_guard = False
         self._is_suspended = False
         self._unguarded: set[int] = set()  # the processes that wait for the end of a suspension
 
     def restart(self) -> None:
         """Forget the processes of a node that starts again."""
         self._end_guards()
-        self._installed, self._unguarded, self._may_lack_guard = {}, set(), False
+        self._installed, self._unguarded = {}, set()
 
     def add(self, call: Call) -> None:
         """Note a call of `rt_sigaction` that is about to continue."""
         number = call.arguments[0] & 0xFFFFFFFF
-        try:
+        with suppress(OSError):  # The process has exited, or hides its memory.
             if _installs_harmful_handler(call, number):
                 pid = int(status_field(call.thread, "Tgid"))
                 self._installed.setdefault(number, set()).add(pid)
@@ -59,13 +59,6 @@ class HarmfulHandlers:
                     self._guard(pid)
             elif number in self._installed:
                 self._installed[number].discard(int(status_field(call.thread, "Tgid")))
-        except OSError as error:
-            self._may_lack_guard |= error.errno not in REJECTIONS
-
-    def signals(self) -> list[int]:
-        """Return the signals that a running process catches with a harmful handler, except the `ENDING_SIGNALS`."""
-        caught = {number for number, pids in self._installed.items() if any(_catches(pid, number) for pid in pids)}
-        return sorted(caught - ENDING_SIGNALS)
 
     def signals_seen(self) -> int:
         """Return how many signals the guards have passed on."""
@@ -85,11 +78,6 @@ class HarmfulHandlers:
         guard = _tracer_of(thread)
         if guard in self._guards and _has_leak_check(thread):
             self._end_guard(guard)
-
-    def is_exposed(self) -> bool:
-        """Return whether a process may have a harmful handler but no guard, as when the host forbids tracing it."""
-        self._reap_guards()
-        return self._may_lack_guard or bool(self._unguarded)
 
     def guarded(self, processes: Iterable[int]) -> list[int]:
         return list(filter(self._is_guarded, processes))
@@ -112,21 +100,15 @@ class HarmfulHandlers:
             self._unguarded.add(pid)
         elif not self._is_guarded(pid):
             # Each fork has its own leak check, for which the parent must not lose its guard.
-            follows_forks = not _has_leak_check(pid)
-            guard = fork_guard(pid, self._signals_seen, follows_forks=follows_forks)
+            guard = fork_guard(pid, self._signals_seen, follows_forks=not _has_leak_check(pid))
             if guard:
                 self._guards.add(guard)
-            self._may_lack_guard |= not (guard and follows_forks)
 
     def _is_guarded(self, pid: int) -> bool:
         return _tracer_of(pid) in self._guards
 
     def _reap_guards(self) -> None:
-        for guard in list(self._guards):
-            has_exited, status = os.waitpid(guard, os.WNOHANG)
-            if has_exited:
-                self._guards.remove(guard)
-                self._may_lack_guard |= status != 0
+        self._guards -= {guard for guard in self._guards if os.waitpid(guard, os.WNOHANG)[0]}
 
     def _end_guards(self) -> None:
         for guard in list(self._guards):

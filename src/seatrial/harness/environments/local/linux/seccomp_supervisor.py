@@ -55,7 +55,7 @@ MESSAGE_BYTES = 1 << 16
 ASYNCHRONOUS: Final = ("io_uring_setup", "io_uring_enter", "io_setup", "io_submit")
 PROBLEMS_MAX: Final = 20
 BLOCK_BYTES: Final = 4096
-INTERRUPTION: Final = struct.Struct("d??")  # The fields of `interruptions.Interruption`, or zeros.
+INTERRUPTION: Final = struct.Struct("d?")  # The fields of `interruptions.Interruption`, or zeros.
 
 
 @dataclass
@@ -131,7 +131,6 @@ class SupervisedNode:
     held_by: int = 0  # The rule that holds the node's calls.
     interrupted: bool = False
     interrupted_at: float = 0
-    was_exposed: bool = False  # at that time
 
     def set_interrupted(self, interrupted: bool) -> None:
         """Report to the harness whether a signal has just interrupted a file system call of the node.
@@ -142,9 +141,9 @@ class SupervisedNode:
         the call yet. A local disk never causes that error, so an exit that follows it is not a bug in the node.
         """
         if interrupted:
-            self.interrupted_at, self.was_exposed = time.monotonic(), self.handlers.is_exposed()
+            self.interrupted_at = time.monotonic()
         if interrupted or self.interrupted:
-            published = INTERRUPTION.pack(self.interrupted_at, not interrupted, self.was_exposed)
+            published = INTERRUPTION.pack(self.interrupted_at, not interrupted)
             os.pwrite(self.interruptions, published, self.number * INTERRUPTION.size)
         self.interrupted = interrupted
 
@@ -314,9 +313,6 @@ class Supervisor:
     def _do_status(self, node: SupervisedNode) -> dict[str, Any]:
         writes_seen = node.tracker.counted["writes_seen"] if isinstance(node.tracker, UnsyncedWrites) else 0
         return {"problems": node.problems, "writes_seen": writes_seen}
-
-    def _do_harmful_signals(self, node: SupervisedNode) -> dict[str, list[int]]:
-        return {"signals": node.handlers.signals()}
 
     def _do_signals_seen(self, node: SupervisedNode) -> dict[str, int]:
         return {"count": node.handlers.signals_seen()}

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Final, cast
+from typing import Final
 
-from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.proxy.backlog import OVERDUE_SECONDS
 from seatrial.harness.proxy.client import ProxyError
-from seatrial.scenario import ScenarioCluster
+from seatrial.scenario.cluster import ScenarioCluster
+from seatrial.scenario.tracking import native_processes
 
 OVERDUE_MIN: Final = 20  # A busy host delays a few connections of any test.
 USE_NAMESPACES: Final = (
@@ -17,8 +17,8 @@ USE_NAMESPACES: Final = (
 
 async def with_proxy_overload(cluster: ScenarioCluster, failure: str) -> str:
     """Return the description of a failure, with a further line if the proxy has not kept up with the nodes."""
-    inner = cast(ProcessCluster, cluster._inner)
-    if inner.proxies is None or inner.has_packets:
+    inner = native_processes(cluster._inner)
+    if inner is None or inner.proxies is None or inner.has_packets:
         return failure
     try:
         overdue = await inner.proxies.server.overdue_connections()

@@ -14,12 +14,13 @@ from pathlib import Path
 from typing import Final, NamedTuple, cast
 
 from seatrial.checkers.access import access_of
+from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.linux.disk_faults import mapped_files
 from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.faults.machine import PowerFailure
+from seatrial.harness.scripted.run_records import Records
 from seatrial.history import OpType
-from seatrial.scenario import ScenarioCluster
 
 FILES_NAMED: Final = 3
 
@@ -52,27 +53,39 @@ class Baseline(NamedTuple):
     """The state of a node's data directory after one of its starts."""
 
     incarnation: int
-    is_tracked: bool  # It decides the form of `changes`.
     changes: object  # It differs after any write.
+
+
+NOT_STARTED: Final = Baseline(-1, None)
 
 
 class DataReach:
     """Watches whether the nodes write to their data directories while they run.
 
     What a node writes when it starts, such as a pid file, holds no data of the test and does not count.
+
+    Attributes:
+        obstacles: The reasons why power failures could not reach the data.
+        notices: The other files that they could not reach.
     """
 
-    def __init__(self, cluster: ScenarioCluster) -> None:
+    def __init__(self, cluster: Cluster, records: Records) -> None:
+        self.obstacles: list[str] = []
+        self.notices: list[str] = []
         self._cluster = cluster
+        self._records = records
+        self._own_files: Sequence[Path] = ()
         self._started_at = math.inf
         self._baselines: dict[int, Baseline] = {}  # empty unless the data may still be out of reach
         self._baselines_ns = 0  # when the latest one was taken
 
     @property
     def _inner(self) -> ProcessCluster:
-        return cast(ProcessCluster, self._cluster._inner)
+        return cast(ProcessCluster, self._cluster)
 
-    async def note_start(self) -> None:
+    async def note_start(self, own_files: Sequence[Path] = ()) -> None:
+        """Begin to watch the nodes. They write `own_files` for the harness."""
+        self._own_files = [*self._own_files, *own_files]
         self._started_at = time.time()
         await self._take_baselines(self._cluster.nodes)
 
@@ -84,6 +97,14 @@ class DataReach:
         yield
         await self._compare_with_baselines()
 
+    async def note_power_failure(self) -> None:
+        """Note what the power failure that is about to begin cannot reach."""
+        reach = await self.examine()
+        if reach.misses_writes:
+            self.obstacles.append(reach.describe_obstacle())
+        elif reach.other_files:
+            self.notices.append(reach.describe_other_files())
+
     async def examine(self) -> Reach:
         should_have_written = bool(self._baselines) and self._should_have_written()
         await self._compare_with_baselines()
@@ -92,16 +113,14 @@ class DataReach:
         return Reach(should_have_written and is_unchanged, other_files)
 
     def _has_baseline(self, node: int) -> bool:
-        return self._baselines[node][:2] == self._conditions(node)
-
-    def _conditions(self, node: int) -> tuple[int, bool]:
-        return self._cluster.node_state(node).incarnation, self._cluster.machines.tracks_writes_from_start
+        return self._baselines[node].incarnation == self._cluster.node_state(node).incarnation
 
     async def _take_baselines(self, nodes: Sequence[int]) -> None:
-        self._baselines_ns = self._cluster.records.now_ns()
+        self._baselines_ns = self._records.now_ns()
         baselines = self._baselines  # Another request may replace them meanwhile.
         for node in nodes:
-            baselines[node] = Baseline(*self._conditions(node), await self._changes(node))
+            incarnation = self._cluster.node_state(node).incarnation
+            baselines[node] = Baseline(incarnation, await self._changes(node)) if incarnation else NOT_STARTED
 
     async def _compare_with_baselines(self) -> None:
         for node, baseline in [item for item in self._baselines.items() if self._has_baseline(item[0])]:
@@ -115,7 +134,7 @@ class DataReach:
         cluster = self._cluster
         if cluster.companions or PowerFailure.name not in cluster.driver.survives_on_all_nodes:
             return False
-        writes = (op for op in cluster.records.history if op.type is OpType.OK and access_of(op) == "write")
+        writes = (op for op in self._records.history if op.type is OpType.OK and access_of(op) == "write")
         return any(write.time_ns >= self._baselines_ns for write in writes)
 
     async def _changes(self, node: int) -> object:
@@ -132,7 +151,7 @@ class DataReach:
         if inner.driver.container or inner.driver.named_nodes:  # Their paths are not those of this host.
             return []
         of_harness = [path for node in inner.all_nodes for path in inner.log_files(node)]
-        of_harness += filter(None, [self._cluster.applications._journal])
+        of_harness += self._own_files
         found: set[str] = set()
         for node in inner.running():
             processes, directory = family(inner.node_state(node).pid), inner.data_directory(node).resolve()
