@@ -13,6 +13,7 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.scripted.errors import CheckFailed
+from seatrial.harness.trial.judge.checking import verdict_of_exits
 from seatrial.harness.trial.live.convergence import converged
 from seatrial.inputs import plugins
 from seatrial.scenario.cluster import DIGEST_TIMEOUT_S, ScenarioCluster
@@ -57,6 +58,8 @@ def recorded_verdicts(cluster: ScenarioCluster, *, were_read: bool = False) -> l
         *verdicts_of_keys(cluster),
         *verdicts_of_topics(cluster, were_read=were_read),
     ]
+    if not cluster.node_checks.crashes():  # This may be the only check of a test that has sent no request.
+        verdicts.append(verdict_of_exits(()))
     if cluster.driver.tells_leader and any(sample.role for sample in cluster.records.statuses):
         verdicts += cluster._judged("raft-invariants")
     return _without_repeats(verdicts)
