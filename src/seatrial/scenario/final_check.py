@@ -20,6 +20,7 @@ from seatrial.scenario.cluster import DIGEST_TIMEOUT_S, ScenarioCluster
 from seatrial.scenario.fault_obstacles import obstacles_of
 from seatrial.scenario.key_checks import read_keys_back, verdicts_of_keys
 from seatrial.scenario.proxy_load import with_proxy_overload
+from seatrial.scenario.recording_cluster import DOWN
 from seatrial.scenario.topic_checks import notices_of_topics, read_topics_back, verdicts_of_topics
 from seatrial.scenario.tracking import HOW_NOT_TO_TRACK, SIGNAL_UNDER_GUARD, has_had_signal_under_guard, is_tracked
 from seatrial.scenario.traffic import Traffic
@@ -126,6 +127,8 @@ async def _examine(cluster: ScenarioCluster, timeout_s: float) -> list[Verdict]:
 
 async def _heal(cluster: ScenarioCluster, timeout_s: float) -> None:
     """Heal all faults and start all nodes. One that may exit, as after damage to its data, may refuse to start."""
+    for removed in cluster._may_have_left.difference(cluster.nodes):  # It is no fault that such a node stays down.
+        cluster._faults.end(DOWN, removed)
     try:
         await cluster.heal_everything(timeout_s)
     except NodeExited:
