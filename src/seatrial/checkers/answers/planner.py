@@ -93,7 +93,7 @@ class Planner:
 
     def shown_values(self, key: str) -> dict[tuple[str, str], list[str]]:
         """Return the compared values in the last answers that have an object, by read and path."""
-        values = {}
+        values: dict[tuple[str, str], list[str]] = {}
         for read, habits in self._pairs.habits.items():
             replies = self._pairs.replies.get(Question(read, key))
             if replies and habits.exists(replies.answers[0]):
