@@ -92,9 +92,9 @@ def test_items_without_time_are_counted_and_prevent_valid(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("budget_s", "validity"), [(8, "UNKNOWN"), (2, "VALID")])
-def test_a_short_budget_excludes_the_checklist_but_a_short_limit_does_not(budget_s, validity, tmp_path):
-    assert search_in(tmp_path / "a", pool_of(), budget_s=budget_s, limit_s=8).validity == validity
+@pytest.mark.parametrize(("runs", "validity"), [(None, "UNKNOWN"), (1, "VALID")])
+def test_repeat_excludes_the_checklist_but_a_short_budget_or_limit_does_not(runs, validity, tmp_path):
+    assert search_in(tmp_path / "a", pool_of(), runs=runs, budget_s=2, limit_s=8).validity == validity
 
 
 @pytest.mark.slow
