@@ -160,15 +160,20 @@ class Availability:
         return Findings(self.name, anomalies.values(), by_key=True).verdict(stats, doubt=doubt)
 
 
+def windows_between(begin_ns: int, end_ns: int, interruptions: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int]]:
+    """Yield the parts of a period that lie outside these intervals. Every check of outages judges each part alone."""
+    for from_ns, until_ns in sorted([*interruptions, (end_ns, end_ns)]):
+        if begin_ns < from_ns <= end_ns:
+            yield begin_ns, from_ns
+        begin_ns = max(begin_ns, until_ns)
+
+
 def connected_windows(faults: Iterable[FaultEvent], end_ns: int) -> list[tuple[int, int]]:
     """Return the periods in which some majority was up and fully connected, as [start, end) in ns of the run."""
-    windows: list[tuple[int, int]] = []
     changes = sorted((fault for fault in faults if fault.type != "skip"), key=lambda fault: fault.time_ns)
-    times = [0, *(min(fault.time_ns, end_ns) for fault in changes), end_ns]
-    for (start, end), fault in zip(pairwise(times), (None, *changes), strict=True):
-        if start < end and (fault is None or fault.majority is not None):
-            windows.append((windows.pop()[0] if windows and windows[-1][1] == start else start, end))
-    return windows
+    periods = pairwise([*(min(fault.time_ns, end_ns) for fault in changes), end_ns])
+    losses = [period for period, fault in zip(periods, changes, strict=True) if fault.majority is None]
+    return list(windows_between(0, end_ns, [(start, end) for start, end in losses if start < end]))
 
 
 class _Majorities:

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from seatrial.assumptions import Assumption, Check, how_to_set
 from seatrial.checkers.access import access_of
+from seatrial.checkers.availability import windows_between
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.problems import MAJORITY_STALLS
@@ -119,11 +120,8 @@ class MajorityServes:
 
 def _between(outage: _Outage, interruptions: Iterable[tuple[int, int]]) -> Iterator[_Outage]:
     """Yield the parts of an outage that lie outside these intervals."""
-    begin_ns = outage.begin_ns
-    for from_ns, until_ns in sorted([*interruptions, (outage.end_ns, outage.end_ns)]):
-        if begin_ns < from_ns <= outage.end_ns:
-            yield outage._replace(begin_ns=begin_ns, end_ns=from_ns)
-        begin_ns = max(begin_ns, until_ns)
+    for begin_ns, end_ns in windows_between(outage.begin_ns, outage.end_ns, interruptions):
+        yield outage._replace(begin_ns=begin_ns, end_ns=end_ns)
 
 
 def _losses_of_majority(outage: _Outage, evidence: Evidence) -> Iterator[tuple[int, int]]:

@@ -42,7 +42,7 @@ def test_rounds_name_only_the_faults_that_they_inject(one, kinds):
         ([{"served": "to-snapshot"}], '"to-snapshot" requires the setting snapshot_every'),
         ([{"served": -1}], "served"),
         ([{"shape": "ring"}], "shape"),
-        ([{"writes": 1}], "unknown field `writes`"),
+        ([{"writes": 1}], "there is no key 'writes'"),
     ],
 )
 def test_bad_rounds_are_rejected(rounds, message):

@@ -265,7 +265,8 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
             report.add("fact", fact.describe())
     if facts.failover_s:
         report.add("observed", f"the other nodes served {facts.failover_s:.1f} s after they had lost their leader")
-    return [shortcoming] if (shortcoming := checklist.shortcoming()) else []
+    shortcoming = checklist.shortcoming()
+    return [shortcoming] if shortcoming and "bug" not in report.entries else []  # A failure decides, as in a search.
 
 
 def _report_settings(prepared: Prepared, report: Report) -> None:
