@@ -118,7 +118,7 @@ def test_a_read_must_return_a_written_value(model, empty, write, shown):
         )
         return Checks([ScopedChecker(by_model(model), "w", "w.")]).judge(Evidence(history=ops))
 
-    assert_unknown(verdicts(empty, (*write, write[1]))[-1], "no read of w returned a written value")
+    assert_unknown(verdicts(empty, empty, (*write, write[1]))[-1], "no read of w returned a written value")
     assert merge(verdicts(empty, (*write, write[1]), shown)) is Validity.VALID
 
 
