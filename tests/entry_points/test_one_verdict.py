@@ -78,7 +78,7 @@ fn store() -> seatrial::Result<()> {
     })
 }
 """
-TRIAL = ("--system", "store.toml", "--seed", "1", "--faults", "power-failure", "--duration", "3s", "--rate", "30")
+TRIAL = ("--system", "store.toml", "--seed", "1", "--faults", "power-failure")
 
 
 @pytest.fixture(params=FINDINGS)
@@ -89,26 +89,27 @@ def flaw(request, tmp_path):
     return request.param
 
 
-def assert_verdict(flaw, command, directory):
+def assert_verdict(flaw, command, directory, findings=FINDINGS):
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "COV"))}
     done = warm.run(command, cwd=directory, env=environment, timeout=400, merged=True)
     assert done.returncode == (0 if flaw == "none" else 1), done.stdout
-    assert re.search(FINDINGS[flaw], " ".join(done.stdout.split())), done.stdout
+    assert re.search(findings[flaw], " ".join(done.stdout.split())), done.stdout
 
 
 def test_run_and_check(flaw, tmp_path):
-    assert_verdict(flaw, [*warm.SEATRIAL, "run", *TRIAL, "--out", "run"], tmp_path)
+    assert_verdict(flaw, [*warm.SEATRIAL, "run", *TRIAL, "--duration", "3s", "--rate", "30", "--out", "run"], tmp_path)
     assert_verdict(flaw, [*warm.SEATRIAL, "check", "run"], tmp_path)
 
 
 @pytest.mark.sampled(2)
 def test_search(flaw, tmp_path):
-    assert_verdict(flaw, [*warm.SEATRIAL, "search", *TRIAL, "--repeat", "1", "--jobs", "1"], tmp_path)
+    assert_verdict(flaw, [*warm.SEATRIAL, "search", *TRIAL, "--repeat", "2", "--jobs", "1", "-x"], tmp_path)
 
 
 @pytest.mark.sampled(2)
 def test_doctor(flaw, tmp_path):
-    assert_verdict(flaw, [*warm.SEATRIAL, "doctor", "--system", "store.toml"], tmp_path)
+    findings = {**dict.fromkeys(FINDINGS, "FAILED|INVALID"), "none": "READY"}  # It lists items, not anomalies.
+    assert_verdict(flaw, [*warm.SEATRIAL, "doctor", "--system", "store.toml"], tmp_path, findings)
 
 
 def test_up(flaw, tmp_path):
