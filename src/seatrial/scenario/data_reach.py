@@ -16,6 +16,7 @@ from typing import Final, NamedTuple, cast
 from seatrial.checkers.access import access_of
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.diagnosis import HOLDS_NO_DATA
 from seatrial.harness.environments.local.linux.disk_faults import mapped_files
 from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.faults.machine import PowerFailure
@@ -29,14 +30,14 @@ FILES_NAMED: Final = 3
 class Reach:
     """The files that the nodes were seen to write at one moment."""
 
-    misses_writes: bool  # whether the nodes have acknowledged writes without writing to their data directories
+    misses_writes: bool  # whether the nodes seem to keep data that must survive outside their data directories
     other_files: list[str]  # those that they write outside these directories, or through a mapping
 
     def describe_obstacle(self) -> str:
         instead = f" (they write to {self._names()})" if self.other_files else ""
         return (
-            "a disk fault or a power failure cannot work, because the nodes acknowledged writes without writing to "
-            f"their data directories{instead}; let them keep their data in {{data_dir}}, and write it without mmap, "
+            "a disk fault or a power failure cannot work, because the nodes store data that it does not "
+            f"reach{instead}; let them keep their data in {{data_dir}}, and write it without mmap, "
             "or set survives_on_all_nodes = [] if they keep it only in memory"
         )
 
@@ -106,11 +107,15 @@ class DataReach:
             self.notices.append(reach.describe_other_files())
 
     async def examine(self) -> Reach:
-        should_have_written = bool(self._baselines) and self._should_have_written()
+        has_acknowledged = bool(self._baselines) and self._has_acknowledged_writes()
         await self._compare_with_baselines()
         is_unchanged = any(map(self._has_baseline, self._baselines))
-        other_files = await asyncio.to_thread(self._other_files) if self._started_at < math.inf else []
-        return Reach(should_have_written and is_unchanged, other_files)
+        mapped, outside = await asyncio.to_thread(self._other_files) if self._started_at < math.inf else ([], [])
+        has_data_outside = not all(map(HOLDS_NO_DATA.search, outside))
+        writes_only_elsewhere = is_unchanged and (has_acknowledged or bool(outside))
+        cluster = self._cluster
+        must_survive = not cluster.companions and PowerFailure.name in cluster.driver.survives_on_all_nodes
+        return Reach(must_survive and (has_data_outside or writes_only_elsewhere), [*outside, *mapped])
 
     def _has_baseline(self, node: int) -> bool:
         return self._baselines[node].incarnation == self._cluster.node_state(node).incarnation
@@ -129,11 +134,7 @@ class DataReach:
                 self._baselines = {}
                 return
 
-    def _should_have_written(self) -> bool:
-        """Return whether the nodes have acknowledged a write that they promise to keep on their own disks."""
-        cluster = self._cluster
-        if cluster.companions or PowerFailure.name not in cluster.driver.survives_on_all_nodes:
-            return False
+    def _has_acknowledged_writes(self) -> bool:
         writes = (op for op in self._records.history if op.type is OpType.OK and access_of(op) == "write")
         return any(write.time_ns >= self._baselines_ns for write in writes)
 
@@ -146,20 +147,22 @@ class DataReach:
         except PermissionError:  # The files of a container may belong to another user.
             return None
 
-    def _other_files(self) -> list[str]:
+    def _other_files(self) -> tuple[list[str], list[str]]:
+        """Return the files that the nodes map for writing, and those that they write outside their directories."""
         inner = self._inner
         if inner.driver.container or inner.driver.named_nodes:  # Their paths are not those of this host.
-            return []
+            return [], []
         of_harness = [path for node in inner.all_nodes for path in inner.log_files(node)]
-        of_harness += self._own_files
-        found: set[str] = set()
+        of_harness += [*self._own_files, *inner.assertion_files]
+        mapped: set[str] = set()
+        outside: set[str] = set()
         for node in inner.running():
             processes, directory = family(inner.node_state(node).pid), inner.data_directory(node).resolve()
-            found.update(str(directory / name) for name in mapped_files(processes, directory))
+            mapped.update(str(directory / name) for name in mapped_files(processes, directory))
             for pid in processes:
                 written = _open_files_written_since(pid, self._started_at)
-                found.update(path for path in written if not Path(path).is_relative_to(directory))
-        return sorted(found - {str(path.resolve()) for path in of_harness})
+                outside.update(path for path in written if not Path(path).is_relative_to(directory))
+        return sorted(mapped), sorted(outside - {str(path.resolve()) for path in of_harness})
 
 
 def _versions_below(directory: Path) -> Iterator[tuple[str, tuple[int, int]]]:

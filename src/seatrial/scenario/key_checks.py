@@ -10,7 +10,7 @@ import asyncio
 from dataclasses import replace
 from typing import Final
 
-from seatrial.checkers.base import Verdict
+from seatrial.checkers.base import Validity, Verdict
 from seatrial.checkers.durability import QUIET_NS_MIN
 from seatrial.checkers.weak_registers import LINEARIZABLE, Convergence
 from seatrial.harness.scripted.run_records import recorded
@@ -93,7 +93,15 @@ def verdicts_of_keys(cluster: ScenarioCluster) -> list[Verdict]:
         return []
     evidence = replace(cluster.records.evidence(cluster.nodes, ()), history=history)
     checker = "linearizability" if _is_linearizable(cluster) else Convergence()
-    return judge(evidence, [checker], driver=cluster.driver, hosts=())
+    verdicts = judge(evidence, [checker], driver=cluster.driver, hosts=())
+    for key, error in cluster.kv._hidden.items():
+        if cluster.records.is_checked(key):
+            reason = (
+                f"the key {key} could not be read after a fault ({error}), and a write has then replaced its value; "
+                "if that is intended, declare the key as unchecked"
+            )
+            verdicts.append(Verdict(checker="test", validity=Validity.UNKNOWN, reason=reason))
+    return verdicts
 
 
 def warnings_of_keys(cluster: ScenarioCluster) -> list[str]:

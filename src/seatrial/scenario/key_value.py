@@ -16,7 +16,6 @@ the history runs one operation at a time, so concurrent operations are recorded 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
@@ -90,6 +89,8 @@ class KeyValue:
         self._idle: list[_Client] = []
         self._keys: dict[str, None] = {}
         self._confirmed: dict[str, int] = {}  # for each written key, the number of fault events before its last use
+        self._unreadable: dict[str, str] = {}  # the error of each key that could not be read since a fault
+        self._hidden: dict[str, str] = {}  # the same for the keys that were then overwritten
         self._clients: list[_Client] = []
         self._sessions: list[KeyValue] = []
 
@@ -110,6 +111,7 @@ class KeyValue:
         rng = self._rng.child(f"session {len(self._sessions)}")
         made = KeyValue(self._cluster, rng, via=via, one_client=True, system_client=self._system_client)
         made._keys, made._confirmed = self._keys, self._confirmed
+        made._unreadable, made._hidden = self._unreadable, self._hidden
         self._sessions.append(made)
         return made
 
@@ -270,9 +272,16 @@ class KeyValue:
         if key not in self._confirmed or self._confirmed[key] == len(records.faults) or not records.is_checked(key):
             return
         majority = self._cluster.connected_majority()
-        if majority is not None and (node is None or node in majority):
-            with contextlib.suppress(OperationError):  # The write reports that the cluster is unavailable.
-                await self.get(key, via=node, timeout=timeout, retries=retries)
+        if majority is None or (node is not None and node not in majority):
+            return
+        # A node may accept writes but no reads. A test that forbids retries gets one attempt.
+        for reader in dict.fromkeys([node, None] if retries else [node]):
+            try:
+                await self.get(key, via=reader, timeout=timeout, retries=retries)
+                return
+            except OperationError as error:  # The write may fail too, and then reports that.
+                if retries:
+                    self._unreadable[key] = str(error)
 
     async def _write(self, key: str, value: Json, via: int | None, timeout: float, retries: bool) -> None:
         """Set the key, or delete it if `value` is None."""
@@ -359,6 +368,8 @@ class KeyValue:
                     operation.fail(MISMATCH, node=node)
                 if not is_read or (request.f == "read" and key in self._confirmed):
                     self._confirmed[key] = fault_events
+                    if (read_error := self._unreadable.pop(key, "")) and request.f in ("write", "delete"):
+                        self._hidden[key] = read_error
                 return result
         finally:
             self._give_back(client, operation.completion.type)

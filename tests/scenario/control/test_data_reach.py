@@ -1,5 +1,6 @@
 """A fault of the disk cannot pass if the nodes keep their data where it does not reach."""
 
+import httpx
 import pytest
 from tests.scenario.control.stores import LAGGING_STORE, REFUSING_STORE, post, python_store, up
 
@@ -39,6 +40,24 @@ def test_a_power_failure_of_one_node_must_reach_its_data_unless_that_is_in_memor
         verdict = post(control, "/verify")
         assert verdict["validity"] == validity, verdict["summary"]
         assert "/values" in (verdict["notices"][0] if validity == "VALID" else verdict["summary"])
+
+
+@pytest.mark.parametrize(
+    ("name", "also_inside", "validity"),
+    [("values", True, "UNKNOWN"), ("access.log", False, "UNKNOWN"), ("access.log", True, "VALID")],
+)
+def test_a_file_elsewhere_fails_a_power_failure_unless_it_is_a_log_beside_data(tmp_path, name, also_inside, validity):
+    source = WITH_A_FILE.replace("/values", f"/{name}")
+    if also_inside:
+        source = source.replace(
+            "file.write(value)", 'file.write(value); open(f"{sys.argv[2]}/x", "wb", 0).write(value)'
+        )
+    with up(python_store(tmp_path, source, "{data_dir}"), tmp_path, "--nodes", "1") as control:
+        url = control.get("/nodes").json()[0]["http"]
+        httpx.put(f"{url}/x", content="1", trust_env=False).raise_for_status()  # The history does not have this write.
+        post(control, "/nodes/power-failure", nodes=[1])
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == validity, verdict["summary"]
 
 
 @pytest.mark.parametrize("validity", ["UNKNOWN", "VALID"])

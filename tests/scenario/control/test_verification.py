@@ -252,6 +252,16 @@ def test_a_write_with_an_unknown_outcome_is_repeated_unless_the_test_forbids_tha
         assert post(control, "/verify")["validity"] == "VALID"
 
 
+def test_a_write_does_not_hide_a_key_that_cannot_be_read_after_a_fault(tmp_path):
+    source = REFUSING_STORE.replace("self.respond(404)", 'self.respond(500 if "damaged" in self.path else 404)')
+    with up(python_store(tmp_path, source), tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="damaged", value="1")
+        post(control, "/nodes/restart", nodes=[1])
+        post(control, "/kv/put", key="damaged", value="2", timeout_s=2)
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == "UNKNOWN" and "could not be read after a fault" in verdict["summary"]
+
+
 def test_a_write_finds_the_majority_whichever_node_is_cut_off(raft, tmp_path):
     with up(raft, tmp_path) as control:
         for node in (1, 2, 3):

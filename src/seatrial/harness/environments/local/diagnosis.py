@@ -27,7 +27,9 @@ CAUSES_MAX: Final = 3
 USE_NETNS: Final = 'set env = "netns"'
 ADDRESS_IN_USE: Final = re.compile(r"address (already )?in use|EADDRINUSE", re.IGNORECASE)
 # Files with these names hold no state that a fault could damage.
-_HARMLESS: Final = re.compile(r"^/(dev|proc|sys|memfd:)|/hsperfdata_|\.(log|pid|out)(\.\d+)?$|/logs?/| \(deleted\)$")
+HOLDS_NO_DATA: Final = re.compile(
+    r"^/(dev|proc|sys|memfd:)|/hsperfdata_|\.(log|pid|out)(\.\d+)?$|/logs?/| \(deleted\)$"
+)
 
 
 class Weight(IntEnum):
@@ -104,7 +106,7 @@ def file_findings(cluster: ProcessCluster) -> list[Mismatch]:
         outside = sorted(
             str(path)
             for path in {*created, *_written(pids)}
-            if not any(map(path.is_relative_to, expected)) and not _HARMLESS.search(str(path))
+            if not any(map(path.is_relative_to, expected)) and not HOLDS_NO_DATA.search(str(path))
         )
         if outside:
             listed = ", ".join(outside[:3]) + (f" and {len(outside) - 3} more files" if outside[3:] else "")
@@ -118,7 +120,7 @@ def sharing_findings(cluster: ProcessCluster) -> list[Mismatch]:
     shared = shared_paths({node.id: pids for node, pids in _processes(cluster)})
     found: dict[str, Mismatch] = {}
     for (kind, path), nodes in shared.items():
-        if _HARMLESS.search(path) or path == "/tmp/":
+        if HOLDS_NO_DATA.search(path) or path == "/tmp/":
             continue
         fix = "give each node its own, below {data_dir}"
         if number := re.search(r"\b\d{4,5}\b", Path(path).name):
