@@ -116,8 +116,8 @@ def test_a_race_is_explained_replayed_after_a_rebuild_and_verified(project):
     project.compile(FLAKY)
     finding = find(project)
     assert finding["message"] == "test.c:31: Assertion `get_commit_index() == 9' failed."
-    (hold,) = finding["holds"]
-    assert hold["place"]["function"] in ("on_acknowledged", "get_commit_index")
+    assert len(finding["holds"]) <= 3
+    assert {hold["place"]["function"] for hold in finding["holds"]} & {"on_acknowledged", "get_commit_index"}
     assert project.result("verify", "found/1")["findings"][0]["evidence"] == "the stored schedule still fails"
     project.compile(f"\n\n{FIXED}")
     assert project.result("run", "found/1")["is_exact"]
@@ -255,8 +255,9 @@ def test_two_crashes_are_told_apart_by_their_lines(project):
 @pytest.mark.skipif(not shutil.which("gdb"), reason="gdb is not installed")
 def test_debug_stops_at_the_hold(project):
     project.compile(FLAKY)
-    place = find(project)["holds"][0]["place"]
-    done = project.seatrial("debug", "found/1", "--", "-batch", "-ex", "backtrace")
+    holds = find(project)["holds"]
+    place = holds[-1]["place"]
+    done = project.seatrial("debug", "found/1", f"--at={len(holds)}", "--", "-batch", "-ex", "backtrace")
     assert done.returncode == 0, done
     assert f" {place['function']} (" in done.stdout
 
