@@ -142,6 +142,25 @@ def test_an_error_of_a_file_is_excused_only_if_the_node_has_met_a_disk_fault(err
     assert len(found_in(f"thread 'wal' panicked at '{error}', src/wal.rs:7:9\n", tmp_path, faults)) == is_reported
 
 
+@pytest.mark.parametrize("error", ["Bad file descriptor (os error 9)", "timed out", "RecvError"])
+@pytest.mark.parametrize(
+    ("kind", "target", "at_s", "is_reported"),
+    [
+        ("pause", 1, 14, False),
+        ("kill", 2, 14, False),
+        ("kill", 1, 14, True),
+        ("pause", 1, 1, True),
+        ("pause", 1, 16, True),
+    ],
+)
+def test_another_io_error_is_excused_only_shortly_after_a_fault(error, kind, target, at_s, is_reported, tmp_path):
+    size = {"time_ns": 15 * 10**9, "node": 1, "name": "stderr.log", "size": 9}
+    RunDirectory(tmp_path).log_sizes.write_text(json.dumps(size) + "\n")
+    fault = {"id": 0, "fault": kind, "description": "", "targets": (target,), "time_ns": at_s * 10**9}
+    faults = [FaultEvent(type="inject", **fault), FaultEvent(type="heal", **fault)]
+    assert len(found_in(f"thread 'sweep' panicked at '{error}', src/wal.rs:7:9\n", tmp_path, faults)) == is_reported
+
+
 def test_the_main_thread_of_java_counts_if_its_process_lives_on(tmp_path):
     run = RunDirectory(tmp_path)
     run.log_sizes.write_text('{"time_ns": 5, "node": 1, "name": "stderr.log", "size": 9}\n')

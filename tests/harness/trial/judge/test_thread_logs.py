@@ -48,5 +48,5 @@ def test_mixed_tracebacks_of_one_bug_add_no_signature(tmp_path):
 @pytest.mark.full
 @pytest.mark.parametrize("bug", [None, "KeyError", "RuntimeError"])
 def test_mixed_tracebacks_neither_invent_a_bug_nor_hide_one(bug, tmp_path):
-    for log in mixed_logs([*["ConnectionResetError"] * 4, bug or "OSError"], tmp_path)[1:]:
+    for log in mixed_logs([*["ConnectionResetError"] * 4, bug or "BrokenPipeError"], tmp_path)[1:]:
         assert [error.split()[0] for error, _ in found_in(log, tmp_path)] == ([bug] if bug else []), log

@@ -1,8 +1,8 @@
 """Finds the threads that died of an uncaught exception or panic while their process lived on, in the nodes' logs.
 
-Invariant: a thread that died of a connection's error is not reported, because faults and clients close connections at
-any time. Nor is one that was shown to end whenever a client hangs up (`live/hang_ups`). An error of a file or of the
-memory is excused only on a node that has met a fault which causes such errors.
+Invariant: a thread that died of a closed or refused connection is not reported, because the harness causes that at any
+time. Nor is one that was shown to end whenever a client hangs up (`live/hang_ups`). An error of a file or of the memory
+is excused only on a node that has met a fault which causes it, and any other I/O error only shortly after a fault.
 """
 
 from __future__ import annotations
@@ -36,14 +36,19 @@ from seatrial.history import FaultEvent
 HANG_UPS: Final = 4  # A thread belongs to a connection if its death follows each of this many hang-ups.
 SAMPLING_NS: Final = 1_000_000_000  # A log line is seen at most this long after it was written.
 
+# Clients hang up, and nodes start and stop one after another, even without a fault.
+_CLOSED_CONNECTION: Final = re.compile(
+    r"(?:EOF|SSL|Socket|ClosedChannel|Connect(?:ion)?)(?:Error|Exception)|Unexpected(?:Eof|EOF)|WriteZero|BrokenPipe"
+    r"|RemoteDisconnected|IncompleteRead|IncompleteMessage|BadStatusLine"
+    r"|(?i:(?:connection|socket|stream) ?(?:was |is )?(?:reset|refused|closed|aborted|lost)|broken pipe|not ?connected)"
+    # A parser has reached the end of a message that a closed connection cut short.
+    r"|(?i:\beof\b|unexpected end of)|Expecting value: line 1 column 1 |unpack(?:_from)? requires a buffer"
+)
 _IO_ERROR: Final = re.compile(
     # The types of I/O errors, and the forms in which Python and Rust print the operating system's errors.
     r"(?:OS|IO|EOF|SSL|URL|Socket|Channel|Connect(?:ion)?|Timeout|Bind|UnknownHost|NoRouteToHost|FileSystem)\w*"
-    r"(?:Error|Exception)|\[Errno -?\d+\]|\bOs \{ code: |\(os error \d+\)|\bIo(?:Error)?\(|UnexpectedEof|WriteZero"
-    r"|BrokenPipe|TimedOut|\bElapsed\b|RemoteDisconnected|IncompleteRead|IncompleteMessage|BadStatusLine"
-    r"|(?i:connection ?(?:was |is )?(?:reset|refused|closed|aborted|lost)|broken pipe|timed out)"
-    # A parser has reached the end of a message that a closed connection cut short.
-    r"|(?i:\beof\b|unexpected end of)|Expecting value: line 1 column 1 |unpack(?:_from)? requires a buffer"
+    r"(?:Error|Exception)|\[Errno -?\d+\]|\bOs \{ code: |\(os error \d+\)|\bIo(?:Error)?\("
+    r"|TimedOut|\bElapsed\b|(?i:timed out)"
     # The other end of a channel has closed, as it does when a program stops.
     r"|\b(?:Recv|Send|Cancelled)Error\b|\bDisconnected\b|Interrupted\w*Exception|RejectedExecutionException"
 )
@@ -206,9 +211,22 @@ def _is_due_to_fault(death: Death, problem: Problem, faults: Sequence[FaultEvent
     errors = "\n".join(death.errors)
     if INJECTED_ERROR.search(errors) or _FILE_ERROR.search(errors):
         return _has_met_error(problem, faults, within_ns=LATE_EXIT_S * 1e9)
-    if _IO_ERROR.search(errors):
+    if _CLOSED_CONNECTION.search(errors) or (_IO_ERROR.search(errors) and _follows_fault(problem, faults)):
         return True
     return problem.time_ns is not None and _has_met_error(problem, faults, within_ns=SAMPLING_NS)
+
+
+def _follows_fault(death: Problem, faults: Sequence[FaultEvent]) -> bool:
+    """Return whether a fault was active at a death, or shortly before. A crash of only that node leaves it no error."""
+    healed_ns = {event.id: event.time_ns for event in faults if event.type == "heal"}
+    for event in (event for event in faults if event.type == "inject"):
+        is_crash = event.has(Trait.STOPS_PROCESS) and not event.has(Trait.GRACEFUL)
+        if is_crash and set(event.targets) == {death.node}:
+            continue
+        end_ns = healed_ns.get(event.id, math.inf) + LATE_EXIT_S * 1e9
+        if death.time_ns is None or event.onset_ns - RECORDING_NS <= death.time_ns <= end_ns:
+            return True
+    return False
 
 
 def _may_have_exited(problem: Problem, faults: Sequence[FaultEvent], exits: Sequence[NodeExited]) -> bool:
