@@ -10,7 +10,7 @@ from tests.engine.short_races import SOURCE, build, command_of, first_failure, h
 
 from seatrial.engine.command import run
 from seatrial.engine.explanation import Explanation
-from seatrial.engine.schedules import Hold, Planner, Ranking, Schedule, Where
+from seatrial.engine.schedules import TIGHT_SPREAD, Hold, Planner, Ranking, Schedule, Where
 from seatrial.engine.stored import Stored
 
 pytestmark = pytest.mark.full
@@ -39,6 +39,15 @@ def test_a_race_is_found_in_a_few_schedules_and_its_fix_passes(racy, sound, case
         command = command_of(racy, case)
         assert_repeats(command, *first_failure(command, count, Planner(seed)))
     assert not any(has_failed(outcome) for _, outcome in schedules(command_of(sound, case), count))
+
+
+def test_lockstep_comes_between_a_check_and_an_action_and_fixed_ranks_do_not(engine, tmp_path):
+    command = command_of(build(tmp_path, source=SOURCE.parents[3] / "examples/flaky/commit_test.c"), "")
+    fixed = [Schedule(seed, ranking=Ranking(seed)) for seed in range(4)]
+    assert not any(has_failed(run(command, schedule)) for schedule in fixed)
+    in_lockstep = (Schedule(seed, ranking=Ranking(seed, spread=TIGHT_SPREAD)) for seed in range(40))
+    runs = ((schedule, run(command, schedule)) for schedule in in_lockstep)
+    assert_repeats(command, *next(pair for pair in runs if has_failed(pair[1])))
 
 
 def test_only_the_files_that_a_test_changes_are_places(racy):
