@@ -18,7 +18,6 @@ from seatrial.systems.versions import too_old
 
 VERSION = "4.1.5"
 SHORT_LEASES = "3.1.2"  # the last release that accepts a leader lease (`ttl`) under 20 s
-ENCRYPTION = {"password_encryption": "scram-sha-256"}  # the default since PostgreSQL 14
 LOGINS = ("SUPERUSER", "REPLICATION", "RESTAPI")
 # Patroni silently ignores unknown PostgreSQL settings, so the start script checks their names first.
 # It also writes the password to `pgpass`. That is a link to a deleted file, so the data directory does not hold it.
@@ -84,17 +83,14 @@ class Patroni(Postgres):
             "retry_timeout": (self.ttl - 1) // 2,
             "synchronous_mode": self.synchronous != "off",
             "synchronous_mode_strict": self.synchronous == "strict" and len(node.peers) > 1,
-            "postgresql": {"use_pg_rewind": True, "parameters": {**SETTINGS, **ENCRYPTION, **self.options}},
+            "postgresql": {"use_pg_rewind": True, "parameters": {**SETTINGS, **self.options}},
         }
         settings = {
             "scope": "trial",
             "name": f"n{node.id}",
             "restapi": {"listen": str(node.address("rest")), "connect_address": str(node.peer(node.id, "rest"))},
             "etcd3": {"host": str(node.address("etcd_client")), "use_proxies": True},  # Use only the local member.
-            "bootstrap": {
-                "dcs": cluster,
-                "initdb": [{"locale": "C"}, {"encoding": "UTF8"}, {"wal-segsize": "1"}, {"auth": "scram-sha-256"}],
-            },
+            "bootstrap": {"dcs": cluster, "initdb": [{"locale": "C"}, {"encoding": "UTF8"}, {"wal-segsize": "1"}]},
             "postgresql": {
                 "listen": str(node.address("peer")),
                 "connect_address": str(node.peer(node.id)),

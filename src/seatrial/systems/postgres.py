@@ -3,6 +3,9 @@
 seatrial run --system postgres --option isolation=repeatable-read --faults kill,partition
 """
 
+import base64
+import hashlib
+import hmac
 import shutil
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -24,7 +27,8 @@ GUARANTEES = {  # The consistency level that PostgreSQL documents for each isola
     "read-uncommitted": "read-committed",
 }
 LOGIN = "user=postgres dbname=postgres sslmode=disable gssencmode=disable connect_timeout=2"
-ACCESS = "host all,replication all all scram-sha-256"
+# Each status query logs in, which with SCRAM would take the harness about 10 ms.
+ACCESS = "host all,replication all all password"
 URLS = {
     "DATABASE_URL": "postgresql://postgres:{password}@{primary}/postgres",
     "JDBC_DATABASE_URL": "jdbc:postgresql://{primary}/postgres?user=postgres&password={password}",
@@ -74,7 +78,7 @@ START = f"""{ENTER}; primary=$1; shift
 if [ ! -d cluster ]; then
     rm -rf new
     if [ -z "$primary" ]; then
-        echo "$PGPASSWORD" | initdb --auth=scram-sha-256 --username=postgres --pwfile=/dev/stdin \\
+        echo "$PGPASSWORD" | initdb --auth=password --username=postgres --pwfile=/dev/stdin \\
             --locale=C --encoding=UTF8 --wal-segsize=1 --pgdata=new
         echo '{ACCESS}' >> new/pg_hba.conf
     else
@@ -100,6 +104,15 @@ def settings_for(version: str | None) -> dict[str, str]:
 def dsn(*nodes: Node) -> str:
     hosts, ports = zip(*(node.address("peer") for node in nodes), strict=True)
     return f"host={','.join(hosts)} port={','.join(map(str, ports))} {LOGIN} password={password()}"
+
+
+def cheap_verifier() -> str:
+    """Return the stored form of the password (RFC 5803), with one iteration. A random password needs no more."""
+    salt = b"seatrial"
+    salted = hashlib.pbkdf2_hmac("sha256", password().encode(), salt, 1)
+    client_key, server_key = (hmac.digest(salted, name, "sha256") for name in (b"Client Key", b"Server Key"))
+    parts = (base64.b64encode(part).decode() for part in (salt, hashlib.sha256(client_key).digest(), server_key))
+    return "SCRAM-SHA-256$1:{}${}:{}".format(*parts)
 
 
 async def query(node: Node, statement: str) -> Any:
@@ -299,7 +312,8 @@ class Postgres(Driver):
     async def form(self, nodes: Sequence[Node]) -> None:
         primary = nodes[((await self.status(nodes[0])).leader or PRIMARY) - 1]
         # Commit locally, so that the tables are durable whichever options the user has set.
-        await query(primary, f"SET synchronous_commit = local; {TABLES}")
+        login = f"ALTER ROLE postgres PASSWORD '{cheap_verifier()}'"
+        await query(primary, f"SET synchronous_commit = local; {login}; {TABLES}")
         for node in nodes:
             await query(node, "SELECT FROM accounts")
 
