@@ -9,13 +9,14 @@ from urllib.parse import unquote
 
 SECRET_NAME: Final = re.compile(
     r"passw|passphrase|\b(?:pass|pwd|sig|auth)\b|secret(?!ar[iy])|credential|authoriz|cookie|signature|jwt"
+    r"|_(?:pass|pwd)\b|(?-i:[a-z](?:Pass|Pwd)|[A-Z]_(?:KEY|PAT|AUTH|DSN))\b"
     r"|(?:api|access|private|licen[cs]e|signing|encryption|master)[_-]?key"
     r"|(?<!page)(?<!page[_-])(?<!next)(?<!next[_-])(?<!continuation)(?<!continuation[_-])"
     r"(?!(?<=max[_-])tokens|(?<=max)tokens|(?<=separator)tokens|(?<=separator[_-])tokens)token(?!i[sz](?:er|ation))",
     re.IGNORECASE,
 )
 LENGTH_MIN: Final = 6  # A shorter value, such as "true", also occurs as ordinary data.
-_SECRET_VARIABLE: Final = re.compile(r"(?:^|_)(?:KEY|PASS|PAT|AUTH|DSN)(?:_|$)|_PWD$", re.IGNORECASE)
+_SECRET_VARIABLE: Final = re.compile(r"(?:^|_)(?:KEY|PASS|PAT|AUTH|DSN)(?:_|$)", re.IGNORECASE)
 _PASSWORD_IN_URL: Final = re.compile(r"://[^\s/:@]*:([^\s/]+)@")
 
 

@@ -13,6 +13,7 @@ from seatrial.engine.sharing import INCLUDE, Sharing, holds_key
 
 KEY = "-----BEGIN PRIVATE KEY-----\n" + "A" * 64 + "\n"
 CONTENTS = {"program": "\x7fELF", "key": KEY, "key.py": KEY}
+CONTENTS |= {"local_script": "#!/bin/sh", "pgp": "PRIVATE KEY BLOCK-----\nComment: FAKE"}
 
 
 @pytest.fixture
@@ -34,6 +35,7 @@ def create(path):
     [
         ("project/data/seed", True),
         ("project/certificates/key", False),
+        ("project/pgp", False),
         ("project/.env", False),
         ("project/.git/config", False),
         ("tools/store/share/schema", True),
@@ -64,7 +66,7 @@ def checkout(home, *names):
     programs = [create(project / name) for name in ("bin/program", "build/bin/program")]
     for name in ("data/tracked", *names):
         create(project / name)
-    (project / ".gitignore").write_text("*.local\n/build\n/node_modules\n/.venv\n")
+    (project / ".gitignore").write_text("*.local\nlocal_*\n__pycache__\n/build\n/node_modules\n/.venv\n")
     subprocess.run("git init -q && git add -f data/tracked*", shell=True, cwd=project, check=True)
     return project, Sharing([project], programs)
 
@@ -72,21 +74,28 @@ def checkout(home, *names):
 @pytest.mark.parametrize("umask", [0o022, 0o077])
 def test_an_ignored_file_is_private_unless_it_is_a_program_or_a_library(umask, home):
     shared = ["data/tracked.local", "build/program", "build/app.js", "build/lib/table", "node_modules/library/table"]
-    shared += [".venv/lib/site-packages/library/table"]
+    shared += [".venv/lib/site-packages/library/table", ".venv/lib/site-packages/local_library.py"]
     private = ["settings.local", ":odd name.local", "lib/settings.local", "build/settings"]
+    private += [
+        "local_settings.py",
+        "__pycache__/local_settings.cpython-311.pyc",
+        "data/local_config.js",
+        "local_script",
+    ]
     previous = os.umask(umask)
     try:
         project, sharing = checkout(home, "data/new", *shared, *private)
     finally:
         os.umask(previous)
+    (project / "local_script").chmod(0o755)
     assert [name for name in (*shared, *private) if sharing.allows(str(project / name))] == shared
     assert sharing.allows(str(project / "data/new")) is (umask == 0o022)
 
 
 def test_a_file_that_only_its_owner_can_read_is_private(home):
-    names = ["data/tracked", "closed/file", "build/lib/token", "data/program", "data/open"]
+    names = ["data/tracked", "closed/file", "build/lib/token", "config.js", "data/program", "data/open"]
     project, sharing = checkout(home, *names)
-    for name in (".", "data/tracked", "closed", "build/lib/token", "data/program"):
+    for name in (".", "data/tracked", "closed", "build/lib/token", "config.js", "data/program"):
         (project / name).chmod(0o700)
     assert [name for name in names if sharing.allows(str(project / name))] == ["data/program", "data/open"]
 

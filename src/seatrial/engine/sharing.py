@@ -12,7 +12,7 @@ import re
 import site
 import stat
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import cache
 from itertools import takewhile
 from pathlib import Path
@@ -30,6 +30,7 @@ SYSTEM_FILES: Final = re.compile(r"/(usr|lib\w*|s?bin|opt|nix|snap|etc|var/lib)/
 DISTRIBUTION_LIBRARIES: Final = re.compile(r"(/usr)?/lib\w*/")
 PACKAGE_FILES: Final = re.compile(r"/(site-packages|dist-packages|node_modules)/")
 CODE_FILES: Final = re.compile(r"\.(py|pyc|[cm]?js|wasm|jar|class|rb|beam)$")
+SOURCE_FILES: Final = re.compile(r"\.(py|[cm]?js|rb)$")
 LIBRARY_DIRECTORY: Final = re.compile(r"lib\w*|share|pyvenv\.cfg")  # These are at the top of an installation.
 INSTALLATION: Final = re.compile(r"(?P<prefix>.*)/(s?bin|lib\w*)/[^/]+")
 SHARED_BY_APPLICATIONS: Final = (".config", ".local", ".local/share", ".cache")  # These are in the home directory.
@@ -47,6 +48,7 @@ CREDENTIALS: Final = re.compile(
 # each line of a key may be a string of its own.
 PRIVATE_KEY: Final = re.compile(
     rb"""PRIVATE KEY( BLOCK)?-----([\s"',+]|\\[rn])+([A-Za-z0-9+/]{40}|Proc-Type: 4,ENCRYPTED\s)"""
+    rb"|PRIVATE KEY BLOCK-----\s+(Version|Comment): |client-key-data: LS0t"  # PGP with headers, and kubeconfig
 )
 KEY_FILE_BYTES_MAX: Final = 1 << 20
 KEY_STORES: Final = (".p12", ".pfx", ".jks", ".keytab")
@@ -109,7 +111,7 @@ class Sharing:
             return False
         # No replay can do without these, so they are shared even if they hold a key. The bundle then names them.
         if CODE_FILES.search(str(path)) or _is_program(str(path)):
-            return True
+            return not self._is_private_source(path)
         is_in_checkout = self._is_in(path, self._checkouts)
         is_of_system = not is_in_checkout and self._is_of_system(path)
         if not (
@@ -120,6 +122,15 @@ class Sharing:
         if holds_key(path, content):
             return _came_with_wheel(path, content)
         return is_of_system or not self._is_private(path)
+
+    def _is_private_source(self, path: Path) -> bool:
+        """Return whether code is a private file of the project itself, such as local_settings.py, or its bytecode."""
+        if path.parent.name == "__pycache__":
+            path = path.parent.with_name(f"{path.name.partition('.')[0]}.py")
+        is_source = SOURCE_FILES.search(path.name) or _start_of(path, 2) == b"#!"
+        if not is_source or not self._is_in(path, self._checkouts):
+            return False
+        return self._is_private(path) and not self._is_ignored(path.parent)  # A build fills whole directories.
 
     def _is_private(self, path: Path) -> bool:
         """Return whether Git ignores a file, or only its owner can read it. Libraries are often both."""
@@ -166,6 +177,11 @@ class Sharing:
         """Return whether a file is a world-readable one of the system."""
         is_there = SYSTEM_FILES.match(str(path)) and not path.is_relative_to(self._home)
         return bool(is_there and _mode_of(path) & stat.S_IROTH)
+
+
+def may_copy(files: Sequence[Path]) -> bool:
+    """Return whether a result may hold a copy of each of these files, which the user has named."""
+    return all(map(Sharing(files, ()).allows, map(str, files)))
 
 
 def _installation_prefixes(opened: Iterable[str]) -> set[str]:

@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from seatrial import private_state
-from seatrial.engine.sharing import Sharing
+from seatrial.engine.sharing import may_copy
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.inputs import plugins
@@ -39,7 +39,7 @@ def copy_code(subject: Subject, directory: Path) -> Subject:
         if not file.is_file() or str(file.parent) in os.get_exec_path():
             return None
         sources = [file, *_companions(file)]
-        if not all(map(Sharing(sources, ()).allows, map(str, sources))):
+        if not may_copy(sources):
             return None
         place = places.setdefault(file.parent, Path(CODE, str(len(places) or "")))
         for source in sources:

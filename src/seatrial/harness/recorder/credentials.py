@@ -17,11 +17,10 @@ from seatrial.harness.operations.recorded.http_logins import PARAMETER
 from seatrial.harness.operations.recorded.http_values import MEMBER, SEGMENT, Value
 from seatrial.harness.recorder.logins import Pairs
 from seatrial.history import Json
-from seatrial.secret_names import SECRET_NAME, is_secret_variable, secrets_in
+from seatrial.secret_names import SECRET_NAME, secrets_in
 
 # These may also name data. A short value counts as that, and so does one from a path or from the server.
 _DOUBTFUL_FIELD: Final = re.compile(r"(?:php|j)?sess(?:ion)?[_-]?(?:id|key)?|sid", re.IGNORECASE)
-_DOUBTFUL_PARAMETER: Final = "key"
 DOUBTFUL_LENGTH_MIN: Final = 12
 _SECRET_HEADER: Final = re.compile(r"auth(?!ors?\b)|session")
 # Any other header that ends in "-key" is taken for a credential.
@@ -35,6 +34,9 @@ _NAMED_VALUE: Final = re.compile(
     rf"((?:{SECRET_NAME.pattern})[\w.-]{{0,50}}+"
     r"""(?:"(?:\r\n[^\r\n]{1,200}+){0,5}\r\n\r\n|["']? ?[=:>] ?["']?))([^\s&<"'][^&<"'\r\n]*)""",
     re.IGNORECASE,
+)
+_PRIVATE_KEY: Final = re.compile(
+    r"-----BEGIN [A-Z ]{0,20}PRIVATE KEY[^-]{0,9}-----.*?(?:-----END [A-Z ]+-----|\Z)", re.DOTALL
 )
 _WORD: Final = re.compile(r"\w[\w.~+-]{6,}\w")
 _COOKIE: Final = re.compile(r'="?([^;"]+)')
@@ -100,7 +102,8 @@ class Credentials:
             self._learn(found[2])
             return found[1] + REDACTED
 
-        return self.without_known(_NAMED_VALUE.sub(redacted, self._without_variables(text)))
+        text = _PRIVATE_KEY.sub(REDACTED, self._without_variables(text))
+        return self.without_known(_NAMED_VALUE.sub(redacted, text))
 
     def _without_variables(self, text: str) -> str:
         for secret in self._anywhere:
@@ -112,7 +115,8 @@ class Credentials:
         return self._replacement(value)
 
     def _in_query(self, value: Value) -> str | None:
-        is_doubtful = value.name == _DOUBTFUL_PARAMETER or bool(_DOUBTFUL_FIELD.fullmatch(value.name))
+        name = re.sub(r"_|(?<=[a-z])(?=[A-Z])", "-", value.name).lower()
+        is_doubtful = name == "key" or _is_credential_key(name) or bool(_DOUBTFUL_FIELD.fullmatch(value.name))
         return self._replacement(value, is_named=is_doubtful and not self._is_data(value.text))
 
     def _in_field(self, paired: set[str], is_response: bool, value: Value) -> str | None:
@@ -136,7 +140,7 @@ class Credentials:
             self._learn(value.text)
             return REDACTED
         is_known = is_known or value.text in self._values or any(secret in value.text for secret in self._anywhere)
-        return REDACTED if is_known or _NAMED_VALUE.search(value.text) else None
+        return REDACTED if is_known or _NAMED_VALUE.search(value.text) or _PRIVATE_KEY.search(value.text) else None
 
     def _learn(self, value: str) -> None:
         if _is_distinct(value):
@@ -145,12 +149,13 @@ class Credentials:
 
 def _is_distinct(value: str) -> bool:
     """A short value, a number or a plain word may also be ordinary data."""
-    is_word = value.isalpha() and len(value) < 2 * len(REDACTED)
+    is_plain = value.islower() or value.istitle() or value.isupper()
+    is_word = value.isalpha() and is_plain and len(value) < 2 * len(REDACTED)
     return len(value) >= len(REDACTED) and not (is_word or value.replace(".", "").isdecimal())
 
 
 def _paired_secrets(body: Json) -> Iterator[str]:
-    """Yield the values of objects such as {"name": "DB_PASSWORD", "value": "x"}. A `key` must look like a variable."""
+    """Yield the values of objects such as {"name": "DB_PASSWORD", "value": "x"}. A `key` must look like a name."""
     parts = [body]
     for part in parts:  # The list grows meanwhile.
         if isinstance(part, list):
@@ -159,7 +164,7 @@ def _paired_secrets(body: Json) -> Iterator[str]:
             parts += part.values()
             fields = {name.lower(): str(value) for name, value in part.items() if isinstance(value, str | int)}
             name = fields.get("name") or fields.get("key", "")
-            is_variable = name.isupper() and is_secret_variable(name)
+            is_variable = name.replace("_", "").isalpha() and _is_secret(name)
             if "value" in fields and (is_variable or _is_secret(fields.get("name", ""))):
                 yield fields["value"]
 
@@ -171,8 +176,11 @@ def _is_secret(name: str) -> bool:
 
 @lru_cache(maxsize=256)
 def is_secret_header(name: str) -> bool:
-    is_key = name.endswith("-key") and not _KEY_OF_DATA.search(name)
-    return is_key or _is_secret(name) or bool(_SECRET_HEADER.search(name))
+    return _is_credential_key(name) or _is_secret(name) or bool(_SECRET_HEADER.search(name))
+
+
+def _is_credential_key(name: str) -> bool:
+    return name.endswith("-key") and not _KEY_OF_DATA.search(name)
 
 
 def secret_parameters(path: str) -> Pairs:

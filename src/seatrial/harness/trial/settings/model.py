@@ -15,6 +15,7 @@ from typing import Any, Literal, Self
 import msgspec
 
 from seatrial.checkers.answers.sequences import ChangeSequence, only_one_of
+from seatrial.engine.sharing import may_copy
 from seatrial.harness.environments.registry import ENVIRONMENTS, Environment
 from seatrial.harness.trial.settings.checkout import relocation, store_places
 from seatrial.harness.trial.settings.stored_trials import FORMAT as FORMAT
@@ -262,8 +263,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def keep(self, directory: Path) -> None:
         """Save the trial as trial.toml in `directory`, so that it can be replayed on another host.
 
-        The Python files that the trial refers to are copied there too, along with the local files that they import. A
-        system's TOML file is not copied, because it must stay beside the programs that it refers to.
+        The Python files that the trial refers to are copied there too, along with the local files that they import,
+        unless one of them is private. A system's TOML file is not copied, because it must stay beside the
+        programs that it refers to.
         """
 
         def kept(name: str) -> str:
@@ -272,8 +274,11 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 return name
             if file.suffix != ".py":
                 return str(file.resolve())
+            sources = [file, *local_imports(file)]
+            if not may_copy(sources):
+                return with_file(name, file.resolve())
             same = True
-            for source in (file, *local_imports(file)):
+            for source in sources:
                 copy = directory / source.relative_to(file.parent)
                 if not copy.exists():
                     copy.parent.mkdir(parents=True, exist_ok=True)
