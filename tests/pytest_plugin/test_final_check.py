@@ -53,3 +53,50 @@ def test_a_test_ends_with_the_final_check_and_keeps_its_earlier_failure(run_test
     run_tests("", *options, "-k", "overwritten").assert_outcomes(failed=1)
     runs = pytester.path / ".seatrial"
     assert len([*runs.glob("*overwritten*/nodes/1/stderr.log"), *runs.glob("earlier/*/nodes/1/stderr.log")]) == 2
+
+
+LATER_FAULTS = """
+import pytest
+
+pytestmark = pytest.mark.cluster(nodes=1, system="s.toml")
+shared = pytest.mark.cluster(scope="module")
+
+async def overwrite(cluster, key):
+    await cluster.kv.put(key, 1)
+    await cluster.kill(1)
+    await cluster.start_all()
+    await cluster.kv.put(key, 2)
+
+async def test_checked_traffic_fails(cluster):
+    async with cluster.traffic() as traffic:
+        await traffic.progress(10)
+    await traffic.assert_valid()
+    await cluster.restart(1)
+
+@pytest.mark.cluster(system="eventual.toml")
+async def test_weak_consistency_fails(cluster):
+    await overwrite(cluster, "x")
+
+@pytest.mark.cluster(system="memory.toml")
+async def test_declared_loss_passes(cluster):
+    await overwrite(cluster, "x")
+
+@shared
+async def test_unchecked_passes(cluster):
+    cluster.unchecked("*")
+    await overwrite(cluster, "x")
+
+@shared
+async def test_next_test_fails(cluster):
+    await overwrite(cluster, "y")
+"""
+
+
+def test_only_a_declaration_excuses_a_loss_after_a_fault(run_tests, pytester):
+    system = (pytester.path / python_store(pytester.path, REFUSING_STORE)).read_text()
+    (pytester.path / "eventual.toml").write_text(f'{system}client.consistency = "eventual"')
+    (pytester.path / "memory.toml").write_text(f"{system}survives_on_all_nodes = []")
+    result = run_tests(LATER_FAULTS, "--cluster-env=local")
+    result.assert_outcomes(passed=2, failed=3)
+    result.stdout.no_fnmatch_line("*_passes*")
+    result.stdout.no_fnmatch_line("*UNKNOWN*")

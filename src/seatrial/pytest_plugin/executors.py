@@ -203,6 +203,7 @@ class Running:
     keep: bool
     executor: Executor | None = None
     failed: bool = False
+    unchecked_by_fixtures: int | None = None  # the number of patterns of `cluster.unchecked` when the test's body began
     awaits_check: bool = False  # whether the test has passed, but a fixture's fault has delayed its final check
 
     def check_at_end(self) -> None:

@@ -113,6 +113,7 @@ def _run_test(item: pytest.Function, running: Running) -> None:
     function = item.obj
     executor = running.executor
     assert executor is not None, "another fixture named `cluster` hides Seatrial's; rename your fixture"
+    running.unchecked_by_fixtures = len(executor.cluster.records.unchecked)
     if inspect.iscoroutinefunction(function):
         item.obj = _on_stage(function, running, running.wanted.timeout_s)
     else:

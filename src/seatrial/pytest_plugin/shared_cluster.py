@@ -71,6 +71,10 @@ class SharedCluster:
             running.check_at_end()
         self.executor.run(cluster.settle, timeout_s=SETTLE_TIMEOUT_S)
         cluster.node_checks.demand_at_end()
+        # The test's own patterns must not exclude the keys and topics of later tests.
+        matched = [name for name in (*cluster.kv.keys, *cluster._logs) if not cluster.records.is_checked(name)]
+        patterns = cluster.records.unchecked
+        patterns[:] = dict.fromkeys([*patterns[: running.unchecked_by_fixtures], *matched])
         self.is_over, self.has_failed = False, has_failed
 
 

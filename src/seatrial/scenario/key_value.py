@@ -21,11 +21,14 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
+from seatrial.checkers.durability import QUIET_NS_MIN
+from seatrial.checkers.weak_registers import LINEARIZABLE
 from seatrial.env import Rng
 from seatrial.harness.scripted.errors import NotSupported, OperationError, Refused, Unavailable
 from seatrial.harness.scripted.run_records import recorded
-from seatrial.harness.scripted.waiting import PAUSE_S, TIMEOUT_S
-from seatrial.harness.workloads.base import Request
+from seatrial.harness.scripted.waiting import PAUSE_S, PAUSE_S_MAX, TIMEOUT_S
+from seatrial.harness.trial.settings.resolver import register_level_of
+from seatrial.harness.workloads.base import AGREEMENT_S, Request
 from seatrial.harness.workloads.kv_client import MISMATCH
 from seatrial.history import Json, OpType
 from seatrial.scenario.key_value_protocols import ABSENT, PROTOCOLS, Consistency, KeyValueProtocol, Session
@@ -36,6 +39,7 @@ from seatrial.scenario.system_client import Rejected, SystemClient
 
 T = TypeVar("T")
 ATTEMPT_S = 1.2  # timeout of one attempt when retrying
+CONVERGENCE_S = 30.0  # A write's own time limit may be too short for replicas to agree.
 STALE_READ = "stale-read"  # the operation name of stale reads, which the linearizability checker ignores
 # One attempt. Its arguments are the HTTP client, the node and the timeout in seconds.
 # It returns its result, and the node that served it.
@@ -91,6 +95,9 @@ class KeyValue:
         self._confirmed: dict[str, int] = {}  # for each written key, the number of fault events before its last use
         self._unreadable: dict[str, str] = {}  # the error of each key that could not be read since a fault
         self._hidden: dict[str, str] = {}  # the same for the keys that were then overwritten
+        self._settled: list[
+            tuple[str, int]
+        ] = []  # the times at which the replicas of a key were compared before a write
         self._clients: list[_Client] = []
         self._sessions: list[KeyValue] = []
 
@@ -111,7 +118,7 @@ class KeyValue:
         rng = self._rng.child(f"session {len(self._sessions)}")
         made = KeyValue(self._cluster, rng, via=via, one_client=True, system_client=self._system_client)
         made._keys, made._confirmed = self._keys, self._confirmed
-        made._unreadable, made._hidden = self._unreadable, self._hidden
+        made._unreadable, made._hidden, made._settled = self._unreadable, self._hidden, self._settled
         self._sessions.append(made)
         return made
 
@@ -274,6 +281,9 @@ class KeyValue:
         majority = self._cluster.connected_majority()
         if majority is None or (node is not None and node not in majority):
             return
+        if not self._is_linearizable:
+            await self._settle_before_change(key, max(timeout, CONVERGENCE_S))
+            return
         # A node may accept writes but no reads. A test that forbids retries gets one attempt.
         for reader in dict.fromkeys([node, None] if retries else [node]):
             try:
@@ -282,6 +292,36 @@ class KeyValue:
             except OperationError as error:  # The write may fail too, and then reports that.
                 if retries:
                     self._unreadable[key] = str(error)
+
+    async def _settle_before_change(self, key: str, timeout: float) -> None:
+        """Compare the replicas of a weakly consistent key. While a fault is active, they may rightly differ."""
+        records = self._cluster.records
+        if any(event.type == "inject" for event in {event.id: event for event in records.faults}.values()):
+            return
+        await asyncio.sleep(QUIET_NS_MIN / 1e9)  # An earlier read would not count as final.
+        try:
+            await self._read_until_replicas_agree(key, asyncio.get_running_loop().time(), timeout)
+        except OperationError as error:
+            self._unreadable[key] = str(error)
+        else:
+            self._settled.append((key, records.now_ns()))
+
+    @property
+    def _is_linearizable(self) -> bool:
+        return register_level_of(self._cluster.driver) in (None, LINEARIZABLE)
+
+    async def _read_until_replicas_agree(self, key: str, began: float, timeout: float) -> None:
+        """Read a key from each node until all have the same value, or the time is over. The checker judges that."""
+        changes = (op for op in self._cluster.records.history if op.key == key and op.f in ("write", "delete"))
+        last_written = [op.value for op in changes if op.type is OpType.OK][-1:]
+        while True:
+            waited_s = asyncio.get_running_loop().time() - began
+            values = [recorded(await self.get(key, via=node, timeout=timeout)) for node in self._cluster.running()]
+            do_agree = all(value == values[0] for value in values)
+            # An earlier write may rightly win, but the replicas may also all still wait for the last one.
+            if (do_agree and (values[:1] == last_written or waited_s >= AGREEMENT_S)) or waited_s >= timeout:
+                return
+            await asyncio.sleep(PAUSE_S_MAX)
 
     async def _write(self, key: str, value: Json, via: int | None, timeout: float, retries: bool) -> None:
         """Set the key, or delete it if `value` is None."""

@@ -17,6 +17,7 @@ from dataclasses import fields
 from typing import Any, TypeVar, cast
 
 from seatrial.env import Clock, Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import STATUS_TIMEOUT_S, Cluster, LinkControl
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
@@ -24,6 +25,7 @@ from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport
 from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.cluster.survival import total_crash_of
 from seatrial.harness.faults.base import Fault, Injection, choose_nodes, injected
 from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.messages import Messages
@@ -33,7 +35,7 @@ from seatrial.harness.faults.targets import Role, Target, parse_target, qualifie
 from seatrial.harness.scripted.errors import NotSupported
 from seatrial.harness.scripted.faults import FaultLog, RecordedLinks
 from seatrial.harness.scripted.run_records import Records
-from seatrial.history import StatusSample
+from seatrial.history import FaultEvent, StatusSample
 from seatrial.scenario.data_reach import DataReach
 from seatrial.scenario.environment import DAMAGES, EnvironmentName, EnvironmentOps
 from seatrial.scenario.messages import Direction, at_nodes, on_links
@@ -289,6 +291,20 @@ class RecordedCluster(Cluster):
         for node in running:  # The first event has the evidence of all the nodes.
             self._faults.begin(PowerFailure.name, node, bit=cut.observed, evidence=evidence)
             evidence = {}
+
+    def _declared_losses(self) -> list[int]:
+        """Return the times at which all nodes went down in a way that the system does not claim to survive."""
+        times, down = [], dict[int, FaultEvent]()
+        for event in self.records.faults:
+            if event.type != "inject":
+                down.pop(event.id, None)
+            elif event.has(Trait.STOPS_PROCESS):
+                down[event.id] = event
+                crash = total_crash_of([trait for trait in Trait if event.has(trait)])
+                is_total = {node for fault in down.values() for node in fault.targets}.issuperset(self.nodes)
+                if is_total and crash not in self.driver.survives_on_all_nodes:
+                    times.append(event.time_ns)
+        return times
 
     # -- disks and clocks
 

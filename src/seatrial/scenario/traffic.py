@@ -37,10 +37,12 @@ from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.sizing import convergence_timeout
-from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
+from seatrial.harness.workloads.base import Endpoint, Request, Unsupported, Workload
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.key_scope import prefix_of
 from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.harness.workloads.runner import run_final
 from seatrial.history import FaultEvent, History, Json, Op, OpType
 from seatrial.lifetimes.cancellation import cancel_and_wait
 from seatrial.scenario.node_checks import NodeChecks
@@ -76,6 +78,10 @@ def _has_sessions(workload: KvWorkload, endpoints: Sequence[Endpoint]) -> bool:
     return is_default_client and is_linearizable and all(endpoint.sessions for endpoint in endpoints)
 
 
+def _is_change(op: Op) -> bool:
+    return op.type is OpType.INVOKE and op.f in ("write", "cas")
+
+
 class Traffic:
     """The background workloads that `cluster.traffic` starts."""
 
@@ -96,6 +102,7 @@ class Traffic:
         self.began_ns = self._records.now_ns()
         self.ended_ns: int | None = None
         self.needs_check = False  # whether it has run, or a fault has begun, since its last check
+        self._was_checked = False
 
     # -- statistics
 
@@ -200,13 +207,34 @@ class Traffic:
             if collected.is_episode_unchecked:
                 await self._live.check()
         async with self._probing:
+            if self.needs_check and not self._live.checks.writes.is_unaudited():
+                await self._read_audited_keys(timeout)
             await self._live.finish()
         await self._nodes.try_hang_ups(self._workloads)
         if unanswered := collected.stops_of(StopKind.READS_UNANSWERED):
             self._nodes.demand_no_crash()
             raise Unavailable(f"{unanswered[-1].text} (the limit is {timeout:g} s)", definite=True)
-        self.needs_check = False
+        self.needs_check, self._was_checked = False, True
         self._nodes.demand_valid_run(self._live.checks, Checks.of(None, self._workloads).history)
+
+    async def _read_audited_keys(self, timeout: float) -> None:
+        """Read the keys again after a further fault. Raises Unavailable.
+
+        An earlier check has written values that are not in the history, so a read of such a value is not recorded.
+        """
+        endpoints, recorder = self._live.run.endpoints, self._records.recorder
+        for workload in (workload for workload in auditable(self._workloads) if not workload.needs_quiet):
+            changes = (op for op in self.history if _is_change(op) and str(op.key).startswith(workload.prefix))
+            written = {(op.key, op.value[1] if op.f == "cas" else op.value) for op in changes}
+            reads, rng = Recorder(self._cluster.clock), self._rng.child(f"again {len(self._records.faults)}")
+            outcome = await run_final(workload, endpoints, record=reads, rng=rng, timeout=timeout)
+            for request, why in outcome.missing[:1]:
+                raise Unavailable(f"the read of {request.key} on node {request.node} failed: {why}", definite=True)
+            client = recorder.new_client()
+            for read in (op for op in reads.history if op.type is OpType.OK):
+                if read.value is None or (read.key, read.value) in written:
+                    with self._records.operation(client, Request("read", read.key, node=read.node)) as operation:
+                        operation.ok(read.value, node=read.node)
 
     # -- running
 
@@ -271,7 +299,8 @@ class Traffic:
 
     def _on_fault(self, event: FaultEvent) -> None:
         self._live.on_fault(event)
-        self.needs_check |= event.type == "inject"
+        if event.type == "inject" and self._was_checked:  # After a loss that the system declares, nothing is left.
+            self.needs_check = not any(time_ns > self.began_ns for time_ns in self._cluster._declared_losses())
         if event.type == "heal" and not self._is_simulated:
             self._live.retire_keys()
             self._healed.set()
