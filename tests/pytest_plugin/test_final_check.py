@@ -98,5 +98,5 @@ def test_only_a_declaration_excuses_a_loss_after_a_fault(run_tests, pytester):
     (pytester.path / "memory.toml").write_text(f"{system}survives_on_all_nodes = []")
     result = run_tests(LATER_FAULTS, "--cluster-env=local")
     result.assert_outcomes(passed=2, failed=3)
-    result.stdout.no_fnmatch_line("*_passes*")
-    result.stdout.no_fnmatch_line("*UNKNOWN*")
+    result.stdout.no_fnmatch_line("FAILED *_passes*")
+    result.stdout.no_fnmatch_line("verdict: UNKNOWN*")

@@ -110,6 +110,7 @@ def _check_or_delay(running: Running) -> None:
 
 def _run_test(item: pytest.Function, running: Running) -> None:
     """Run the test in place of `item.runtest`. An async test runs on the cluster's event loop."""
+    __tracebackhide__ = True
     function = item.obj
     executor = running.executor
     assert executor is not None, "another fixture named `cluster` hides Seatrial's; rename your fixture"
