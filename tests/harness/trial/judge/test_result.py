@@ -121,6 +121,12 @@ def test_a_run_in_which_a_node_never_joined_is_no_pass(second, subjects):
     assert [doubt.subject for doubt in result.doubts] == subjects
 
 
+@pytest.mark.parametrize(("files", "subjects"), [(["/srv/db"], ["data-was-covered"]), ([], [])])
+def test_a_power_failure_that_missed_a_file_is_no_pass(files, subjects):
+    result = judge(RunRecord(EVIDENCE, [], Observations(claims=Claims(unreached_files=files))), Checks())
+    assert [doubt.subject for doubt in result.doubts] == subjects
+
+
 def faults(*spans):
     for number, (kind, begin_s, end_s) in enumerate(spans):
         for step, time_s in ("inject", begin_s), ("heal", end_s):

@@ -115,6 +115,20 @@ def file_findings(cluster: ProcessCluster) -> list[Mismatch]:
     return []
 
 
+def data_out_of_reach(cluster: ProcessCluster) -> list[str]:
+    """Return the files outside their data directories that the nodes have open for writing, and that may hold data."""
+    if cluster.driver.container or cluster.driver.named_nodes:  # Their paths are not those of this host.
+        return []
+    found = set()
+    for node, pids in _processes(cluster):
+        expected = [path.resolve() for path in (node.directory, *cluster.assertion_files)]
+        for path in _written(pids):
+            with suppress(FileNotFoundError):
+                if not (any(map(path.is_relative_to, expected)) or HOLDS_NO_DATA.search(str(path))):
+                    found |= {str(path)} if path.stat().st_size else set()
+    return sorted(found)
+
+
 def sharing_findings(cluster: ProcessCluster) -> list[Mismatch]:
     """Return one finding for each kind of path that nodes share. Namespaces do not separate these."""
     shared = shared_paths({node.id: pids for node, pids in _processes(cluster)})

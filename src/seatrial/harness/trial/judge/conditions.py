@@ -25,6 +25,7 @@ from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.trial.judge.cross_check import assisted_recovery
 from seatrial.harness.trial.judge.failover import untested_failover
 from seatrial.harness.trial.judge.fault_effects import (
+    USE_DATA_DIRECTORY,
     PlanPart,
     missing_effect,
     objection_to,
@@ -65,6 +66,7 @@ class Claims:
         stores_data: Whether the system claims to keep its data through a power failure.
         stores: The key prefix of each workload whose checker passes if all reads are empty, by the workload's name.
         bypasses: The traffic between nodes that was seen outside the proxies.
+        unreached_files: The files that the nodes write, but that a power failure of the run could not reach.
         unserved: A workload whose writes succeeded while all nodes were paused, if there is one.
         pauses: The pauses with which those two were observed. Only the report reads them.
         omitted: The obligations of a generated plan that the run did not meet.
@@ -83,6 +85,7 @@ class Claims:
     stores_data: bool = False
     stores: Mapping[str, str] = field(default_factory=dict)
     bypasses: Sequence[str] = ()
+    unreached_files: Sequence[str] = ()
     unserved: str = ""
     pauses: Sequence[ProbePause] = ()
     omitted: Sequence[str] = ()
@@ -132,6 +135,12 @@ def network_was_covered(claims: Claims, evidence: Evidence) -> Iterator[str]:
     """Network faults reached all traffic between the nodes."""
     for bypass in claims.bypasses:
         yield f"network faults did not reach all traffic: {bypass}"
+
+
+def data_was_covered(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """Power failures reached all files in which the nodes keep data."""
+    if claims.unreached_files:
+        yield f"a power failure does not reach {', '.join(claims.unreached_files[:3])}: {USE_DATA_DIRECTORY}"
 
 
 def nodes_took_part(claims: Claims, evidence: Evidence) -> Iterator[str]:
@@ -277,6 +286,7 @@ RULES: Final[Mapping[Rule, DoubtKind]] = {
     faults_took_effect: DoubtKind.FAULT_WITHOUT_EFFECT,
     plan_was_followed: DoubtKind.FAULT_WITHOUT_EFFECT,
     network_was_covered: DoubtKind.CONDITION,
+    data_was_covered: DoubtKind.CONDITION,
     nodes_took_part: DoubtKind.CONDITION,
     system_recovered: DoubtKind.CONDITION,
     writes_were_applied: DoubtKind.CONDITION,

@@ -176,7 +176,13 @@ class Collected:
         self.observed = replace(self._claims, whole_reads=(*self._claims.whole_reads, client))
 
     def note_probes(self, probed: Claims) -> None:
-        self.observed = replace(self._claims, bypasses=probed.bypasses, unserved=probed.unserved, pauses=probed.pauses)
+        self.observed = replace(
+            self._claims,
+            bypasses=probed.bypasses,
+            unserved=probed.unserved,
+            pauses=probed.pauses,
+            unreached_files=probed.unreached_files,
+        )
 
     def note_participation(self, participation: Participation | None) -> None:
         if participation is not None:
