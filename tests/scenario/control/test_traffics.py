@@ -73,7 +73,7 @@ def test_each_traffic_gets_its_own_verdict_and_report(tmp_path):
         make_exit(control, "DELETE")
         verdict = control.post(f"{crashed}/verdict").json()
         assert verdict["validity"] == "INVALID" and "exited" in verdict["summary"]
-    assert warm.run([*warm.SEATRIAL, "check", verdict["run_directory"]]).returncode == 2
+    assert warm.run([*warm.SEATRIAL, "check", verdict["run_directory"]]).returncode == 1  # It has the lost write.
 
 
 def test_the_performance_around_a_fault_has_its_gap(tmp_path):

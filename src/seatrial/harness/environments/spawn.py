@@ -410,7 +410,8 @@ async def _start_proxy(cluster: ProcessCluster, lease: AddressLease) -> ProxyCli
     address = lease.address(API_SLOT, API_PORT)
     logs = cluster.run.root / "proxy"
     logs.mkdir(parents=True, exist_ok=True)
-    argv = [sys.executable, "-m", "seatrial.harness.proxy", "--listen", address, "--private"]
+    argv = [sys.executable, "-m", "seatrial.harness.proxy", "--listen", address]
+    argv += [] if cluster.has_engine else ["--private"]  # No other user can reach the engine's network.
     argv += ["--seed", str(cluster.spec.seed), "--parent-pid", str(os.getpid())]
     if cluster.driver.links == "per_destination":
         # Some systems, such as Galera, take the source address of a connection for the address of the peer.
