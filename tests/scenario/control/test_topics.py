@@ -61,12 +61,9 @@ def test_a_mistake_is_found_even_if_no_record_was_acknowledged(tmp_path, values,
 )
 def test_the_final_read_does_not_trust_a_deposed_leader(tmp_path, first, second, validity):
     with with_topic(tmp_path, nodes=2) as control:
-        assert produce(control, first).is_success
-        assert (
-            post(control, "/topics/leader", topic="t")
-            == post(control, "/topics/leader", topic="t", via=2)
-            == {"node": 1}
-        )
+        for how in ({}, {"via": 1}, {"via": 2}):  # This also opens the connections, for which one attempt may be short.
+            assert post(control, "/topics/leader", topic="t", **how) == {"node": 1}
+        post(control, "/topics/produce", topic="t", value=first, retries=False)
         produce(control, second, via=2)
         verdict = post(control, "/verify")
         assert verdict["validity"] == validity, verdict["summary"]
