@@ -26,11 +26,11 @@ def in_sim(body: Scenario, *, seed: int = 1, **settings: Any) -> Any:
     return scenario.simulated(whole, seed=seed, **settings)
 
 
-def in_local(body: Scenario, *, seed: int = 1, **settings: Any) -> Any:
+def in_local(body: Scenario, *, seed: int = 1, track_writes: bool = True, **settings: Any) -> Any:
     """Run it on real processes."""
 
     async def whole() -> Any:
-        async with scenario.local(seed=seed, track_writes=True, **settings) as cluster:
+        async with scenario.local(seed=seed, track_writes=track_writes, **settings) as cluster:
             return await body(cluster)
 
     return asyncio.run(whole())

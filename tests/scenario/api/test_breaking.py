@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.environments.local.linux import ptrace
 from seatrial.scenario import InvariantViolation, NotSupported, ScenarioCluster, Unavailable, eventually
 from seatrial.scenario.environment import DAMAGES
@@ -178,11 +178,11 @@ def test_what_processes_cannot_be_made_to_suffer_is_refused_with_the_reason(
     async def scenario(cluster: ScenarioCluster) -> None:
         with pytest.raises(NotSupported, match=r"@pytest\.mark\.cluster\(needs=|on this host"):
             cluster.disk_full(1)
-        with pytest.raises(NotSupported, match=r"needs=\[\"power\"\]|on this host"):
+        with pytest.raises(CannotRunHere, match=r"track_writes=True|on this host"):
             cluster.inject("power-failure", 1)
         assert not cluster.records.faults
 
-    on_processes(scenario, nodes=1)
+    on_processes(scenario, nodes=1, track_writes=False)
 
 
 @pytest.mark.external
