@@ -229,7 +229,9 @@ class Session:
         round_s = remaining_s(self._tracks, 1, settings.jobs) if settings.usual_s < math.inf else 0
         if left_s >= round_s:
             return f"{left_s:,.0f} s left" if left_s < math.inf else ""
-        return f"at least {max(1, round_s):,.0f} s left in the first round"
+        if round_s < 1:  # The time of a follow-up is not known.
+            return "finishing the first round"
+        return f"at least {round_s:,.0f} s left in the first round"
 
 
 def _activity_of(task: Task) -> str:

@@ -34,7 +34,7 @@ def describe_subject(finding: Finding, title: str) -> str:
 def describe_need(finding: Finding) -> str:
     """Say when the test fails."""
     if finding.needs is Need.NOTHING:
-        return "needs no hold: it fails in every schedule that was tried"
+        return "needs no hold: it has failed in every schedule without one"
     if finding.needs is Need.ORDER:
         return "needs no hold: it depends on the order in which threads run, or on random numbers"
     if _has_too_many_holds(finding):
