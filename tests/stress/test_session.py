@@ -6,7 +6,6 @@ import re
 import shutil
 import signal
 import socket
-import stat
 import subprocess
 import sys
 import threading
@@ -264,15 +263,13 @@ def test_debug_stops_at_the_hold(project):
 
 @pytest.mark.full
 @pytest.mark.parametrize("mode", ["-x", "--runner"])
-def test_only_private_files_hold_a_variables_value_and_the_guides_step_deletes_them(project, mode):
+def test_no_result_holds_the_value_of_a_variable(project, mode):
     done = project.seatrial("stress", mode, "--runs=1", "--out=found", "--junit=j.xml", "false", TOKEN="s3cr3t-value")
     assert done.returncode == 1
     assert "s3cr3t-value" not in done.stdout + done.stderr
-    holders = [path for path in project.root.rglob("*") if path.is_file() and b"s3cr3t-value" in path.read_bytes()]
-    assert {stat.S_IMODE(path.stat().st_mode) for path in holders} == {0o600}
-    (step,) = re.findall(r"(?m)^find found .*", (ROOT / "docs/guides/stress.md").read_text())
-    subprocess.run(step, shell=True, cwd=project.root, check=True, timeout=60)
-    assert not any(path.exists() for path in holders)
+    files = [path for path in project.root.rglob("*") if path.is_file()]
+    assert any(path.name == "stress-finding.json" for path in files)
+    assert not [path for path in files if b"s3cr3t-value" in path.read_bytes()]
 
 
 def test_a_sound_program_passes_and_leaves_nothing(project):
