@@ -78,8 +78,9 @@ def test_a_crash_fails_a_test_unless_the_test_accounts_for_it(tmp_path):
     done = python(tmp_path, "pytest", "-p", "no:asyncio", "--cluster-env=local", "test_crashes.py")
     assert done.returncode == 1, done.stdout + done.stderr
     assert "4 failed, 2 passed" in done.stdout, done.stdout
-    assert "_passes" not in done.stdout, done.stdout
-    assert "verdict: INVALID: node 2 " in done.stdout
+    failed = [line for line in done.stdout.splitlines() if line.startswith("FAILED ")]
+    assert len(failed) == 4 and not any("_passes" in line for line in failed), done.stdout
+    assert "process-crashed: node 2 was killed by signal 6" in done.stdout
 
 
 def test_up_ends_with_the_verdict_on_a_crash(tmp_path):
