@@ -74,8 +74,10 @@ def test_a_second_group_is_outside_and_only_a_declared_witness_needs_no_writes(e
     """)
     options = f"--env {environment} --nodes 7 --workload set --faults none --duration 1s --rate 20 --seed 1"
     options += " --convergence-timeout 5s"
-    assert run_arguments(["run", "--system", str(system), "--out", str(tmp_path / "out"), *options.split()]) == 0
-    omissions = load_summary(tmp_path / "out/verdict.json").not_tested
+    assert run_arguments(["run", "--system", str(system), "--out", str(tmp_path / "out"), *options.split()]) == 2
+    summary = load_summary(tmp_path / "out/verdict.json")
+    assert [doubt.subject for doubt in summary.doubts] == ["nodes-took-part"]
+    omissions = summary.not_tested
     kinds = {int(omission.subject): omission.kind for omission in omissions if omission.subject.isdigit()}
     assert kinds == {3: "witness", 4: "replica", 5: "node", 6: "node", 7: "node"}
 
