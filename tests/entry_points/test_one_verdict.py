@@ -108,7 +108,7 @@ def test_search(flaw, tmp_path):
 
 @pytest.mark.sampled(2)
 def test_doctor(flaw, tmp_path):
-    findings = {**dict.fromkeys(FINDINGS, "FAILED|INVALID"), "none": "READY"}  # It lists items, not anomalies.
+    findings = {**dict.fromkeys(FINDINGS, "FAILED|INVALID|probably a bug"), "none": "READY"}  # It has its own words.
     assert_verdict(flaw, [*warm.SEATRIAL, "doctor", "--system", "store.toml"], tmp_path, findings)
 
 
