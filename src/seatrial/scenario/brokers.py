@@ -58,7 +58,7 @@ class Brokers:
 
     def note_brokers(self, brokers: Iterable[Sequence[Any]]) -> None:
         """Find the node of each broker in some metadata by its address. A broker's id need not be its node's."""
-        nodes = {}
+        nodes: dict[str, int] = {}
         for node in self._cluster.nodes:
             place = self._cluster.addresses(node)
             nodes |= dict.fromkeys(map(str, [place.kafka, *place.ports.values(), *place.clients.values()]), node)
