@@ -240,8 +240,10 @@ def test_a_mistake_in_the_file_is_named(tmp_path, table, message):
 
 def test_a_consistency_level_needs_no_other_client(tmp_path):
     file = describe(tmp_path, more='[client]\nconsistency = "eventual"')
-    (workload,) = Prepared.of(resolve({"system": str(file)})).workloads
-    assert (workload.kind, workload.consistency) == (None, "eventual")
+    workloads = Prepared.of(resolve({"system": str(file)})).workloads
+    assert {one.name: (one.kind, one.consistency) for one in workloads} == dict.fromkeys(
+        ("kv", "set"), (None, "eventual")
+    )
     assert resolve({"system": str(file), "consistency": "linearizable"}).consistency == "linearizable"
     with pytest.raises(BadTrial, match="did you mean 'eventual'"):
         resolve({"system": str(describe(tmp_path, more='[client]\nconsistency = "eventually"'))})
