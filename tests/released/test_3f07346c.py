@@ -60,7 +60,7 @@ def test_the_trial_of_a_system_without_an_edition_gets_every_check_and_the_same_
 
 def test_the_stuck_threads_of_a_stored_hang_are_shown(stored):
     expect(stored, 0, "report hung")
-    assert "4 threads of node 1 wait for a condition in await_journal" in expect(stored, 2, "check hung")
+    assert "4 threads of node 1 wait for a condition in await_journal" in expect(stored, 1, "check hung")
 
 
 def test_the_stored_search_merges_as_before(stored):

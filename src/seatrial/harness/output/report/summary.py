@@ -389,7 +389,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def unfailed_problems(self) -> list[Problem]:
-        """What went wrong without failing the run. Only a stored verdict can be VALID and have `problems`."""
+        """The problems that did not fail the run. Only a stored verdict can be VALID and have `problems`."""
         return [*(self.problems if self.validity == "VALID" else ()), *self.edition_warnings]
 
     @property
