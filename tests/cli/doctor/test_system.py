@@ -142,7 +142,7 @@ class Booking(Workload):
 def test_the_advice_on_a_users_model_explains_its_answers(tmp_path, capsys):
     (tmp_path / "booking.py").write_text(EXPECTS_TRUE)
     file = describe(tmp_path, more='default_workloads = ["booking.py:Booking"]')
-    assert run_arguments(["doctor", "--system", file, "--nodes", "1", "--json"]) == 2
+    assert run_arguments(["doctor", "--system", file, "--nodes", "1", "--json"]) == 1
     (problem,) = json.loads(capsys.readouterr().out)["problem"]
     assert "A1 explains why reserve(7) returned 7" in problem
     assert "the model gets the request's value" in problem
