@@ -49,9 +49,9 @@ async def test_it(cluster):
 
 def test_a_skip_and_a_warning_about_the_file_arrive_from_under_the_engine(engine, run_tests, pytester):
     system = pytester.path / "till.toml"
-    system.write_text('failover_time = "9999h"\n' + system.read_text())
+    system.write_text('start_timeout = "9999h"\n' + system.read_text())
     source = "import pytest\n@pytest.mark.cluster(nodes=1)\nasync def test_it(cluster):\n    pytest.skip('my reason')"
     result = run_tests(source, "--cluster-env=exact", "--cluster-system=till.toml", "-rs", "--junitxml=report.xml")
     result.assert_outcomes(skipped=1)
-    result.stdout.fnmatch_lines(["*failover_time is 417 days*", "SKIPPED*my reason"])
+    result.stdout.fnmatch_lines(["*start_timeout is 417 days*", "SKIPPED*my reason"])
     assert 'message="my reason"' in (pytester.path / "report.xml").read_text()
