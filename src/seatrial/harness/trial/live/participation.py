@@ -14,7 +14,7 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.judge.participation import Participation, Signs, Stance
-from seatrial.harness.trial.judge.stored_writes import WrittenKeys, storage_in
+from seatrial.harness.trial.judge.stored_writes import Storage, WrittenKeys, storage_in
 from seatrial.harness.trial.live.open_files import writable_files
 from seatrial.history import Op, OpType, StatusSample
 
@@ -104,6 +104,7 @@ class ParticipationWatch:
         self.stances = Stances()
         self._serving: set[int | None] = set()  # None: a client chose its node itself
         self._keys = WrittenKeys()
+        self._with_keys: set[int] = set()  # A later look may miss the keys, while the node rewrites its file.
         self._is_traffic_known = True
         self._carried_at_start: Counter[Link] = Counter()
 
@@ -189,6 +190,9 @@ class ParticipationWatch:
         of_servers = {file for node in serving for file in files.get(node, ())}
         for node, signs in nodes.items():
             storage = storage_in(self._cluster.data_directory(node), self._keys.to_find_on(node), self._began_ns)
+            if storage is Storage.KEYS or node in self._with_keys:
+                self._with_keys.add(node)
+                storage = Storage.KEYS
             nodes[node] = replace(signs, storage=storage, shares_files=not of_servers.isdisjoint(files.get(node, ())))
         return nodes
 
