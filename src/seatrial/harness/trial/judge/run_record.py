@@ -151,11 +151,7 @@ def _upgraded(stored: dict[str, Any], run: RunDirectory) -> dict[str, Any]:
     # Release 0.10 added an element to each row, for the signature of release 0.9.
     environment = stored.get("environment", {})
     environment["waiters"] = [row[: len(Waiters._fields)] for row in environment.get("waiters", ())]
-    if operations := (stored.get("claims") or {}).get("operations"):
-        # Twins that timed a queue count as ordinary objects. Release 0.7 ended an experiment with `controlled`.
-        entries = (entry for entry in operations.get("log", ()) if not entry.get("is_for_queue"))
-        ended = {"type": "twinsended", "is_complete": True}
-        operations["log"] = [entry | ended if entry["type"] == "controlled" else entry for entry in entries]
+    upgrade_answers(stored.get("claims"))
     # Before edition 0.9, an undeclared `majority_serves` was inferred. Only the verdict shows that it was affirmed.
     majority = (stored.get("claims") or {}).get("majority")
     if majority and majority.get("declared") is None:
@@ -163,6 +159,15 @@ def _upgraded(stored: dict[str, Any], run: RunDirectory) -> dict[str, Any]:
         if any(one.signature.anomaly == MAJORITY_STALLS for one in (*verdict.problems, *verdict.edition_warnings)):
             majority["declared"] = True
     return stored
+
+
+def upgrade_answers(claims: dict[str, Any] | None) -> None:
+    """Convert the log of answers in place. An earlier release has stored it, or its harness in a bundle has sent it."""
+    if operations := (claims or {}).get("operations"):
+        # Twins that timed a queue count as ordinary objects. Release 0.7 ended an experiment with `controlled`.
+        entries = (entry for entry in operations.get("log", ()) if not entry.get("is_for_queue"))
+        ended = {"type": "twinsended", "is_complete": True}
+        operations["log"] = [entry | ended if entry["type"] == "controlled" else entry for entry in entries]
 
 
 @dataclass(frozen=True, slots=True)

@@ -48,7 +48,7 @@ from seatrial.harness.output.report.life import Life
 from seatrial.harness.output.report.summary import RunSummary, Story, load_summary
 from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
 from seatrial.harness.trial.judge.loops import endless, verdict_of_loops
-from seatrial.harness.trial.judge.run_record import EnvironmentRecord, load_crashes
+from seatrial.harness.trial.judge.run_record import EnvironmentRecord, load_crashes, upgrade_answers
 from seatrial.harness.trial.judge.verdict import amended, write_with_report
 from seatrial.harness.trial.live.phases import Collected, CouldNotRun, EngineFailed
 from seatrial.harness.trial.runners.exact import inside as exact_inside
@@ -193,7 +193,9 @@ class ExactRun:
             raise CouldNotRun(f"the trial had not finished after {execution.elapsed_ns / 1e9:.0f} virtual seconds")
         if not path.exists():
             raise CouldNotRun("\n".join([f"the harness ended with status {execution.status}", *self._output]))
-        outcome = decode_json(path.read_bytes(), InsideResults)
+        results = json.loads(path.read_bytes())
+        upgrade_answers(results.get("observed"))
+        outcome = msgspec.convert(results, InsideResults, str_keys=True)
         path.unlink()
         if outcome.problem:
             loops = self._check_loops(execution, healed_ns=0, origin_ns=0)
