@@ -42,6 +42,7 @@ class Registers(Client):
     async def write(self, key, value):
         await self.call("write", {"Set": {"key": key, "value": value}})
 """
+EMPTY_FOLLOWERS = "witnesses = [2, 3]\n"  # Node 1 holds all data.
 CLIENTS = {"built-in": "", "json": JSON_CLIENT, "python": '[client]\npython = "client.py:Registers"'}
 
 
@@ -98,7 +99,7 @@ def test_a_term_is_checked_while_the_leader_is_null(tmp_path, capsys):
 @pytest.mark.full
 @pytest.mark.parametrize("client", CLIENTS)
 def test_a_system_whose_followers_refuse_is_valid_with_a_note(tmp_path, capsys, client):
-    verdict = run(describe(tmp_path, more=CLIENTS[client]), capsys)
+    verdict = run(describe(tmp_path, more=EMPTY_FOLLOWERS + CLIENTS[client]), capsys)
     assert verdict["validity"] == "VALID", verdict
     assert "the followers were not read" in str(verdict["checkers"])
 
@@ -113,7 +114,7 @@ def test_a_follower_that_answers_is_checked_although_only_the_leader_should_serv
 @pytest.mark.slow
 @pytest.mark.full
 def test_pytest_reads_the_client_from_the_file(pytester):
-    file = describe(pytester.path, more=f'serves = "leader"\n{JSON_CLIENT}refused = "ForwardToLeader"')
+    file = describe(pytester.path, more=f'{EMPTY_FOLLOWERS}serves = "leader"\n{JSON_CLIENT}refused = "ForwardToLeader"')
     pytester.makepyfile("""
         async def test_traffic(cluster):
             async with cluster.traffic() as traffic:
@@ -253,7 +254,7 @@ def test_a_consistency_level_needs_no_other_client(tmp_path):
 @pytest.mark.full
 def test_the_default_interface_sends_the_headers_of_the_file(tmp_path, capsys):
     table = '[client]\nheaders = { Authorization = "Bearer 7" }'
-    assert run(describe(tmp_path, "needs-token", table), capsys)["validity"] == "VALID"
+    assert run(describe(tmp_path, "needs-token", EMPTY_FOLLOWERS + table), capsys)["validity"] == "VALID"
 
 
 def test_a_client_of_another_workload_is_told_how_to_choose_it(tmp_path):
