@@ -9,8 +9,9 @@ import asyncio
 import os
 from collections import Counter
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from importlib.util import find_spec
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -227,6 +228,7 @@ class Nodes:
     """What the clients of a scenario want to know of its cluster."""
 
     nodes = (1, 2)
+    data_reach = SimpleNamespace(watching_write=nullcontext)  # These servers have no files.
 
     def __init__(self, address: str) -> None:
         self.records = Records(RealClock())
