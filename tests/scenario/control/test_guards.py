@@ -61,8 +61,9 @@ def test_a_node_rejects_other_sites(cluster, headers):
 def test_only_its_own_user_controls_a_cluster(cluster):
     root, control, _ = cluster
     ready = json.loads((root / "data/proxy/stdout.log").read_text().splitlines()[0])
+    program = os.path.realpath(shutil.which("curl"))  # Another user may be unable to read the directories of PATH.
     for url in (f"{control}/nodes/1/log", f"http://{ready['listen']}/proxies"):
-        curl = ["curl", "-qs", "--noproxy", "*", "-o", os.devnull, "-w", "%{http_code}", url]
+        curl = [program, "-qs", "--noproxy", "*", "-o", os.devnull, "-w", "%{http_code}", url]
         statuses = [subprocess.run(curl, user=user, capture_output=True, text=True).stdout for user in (0, 65534)]
         assert statuses[0] == "200" and statuses[1] in ("403", "000")  # The proxy may close before it has read.
 

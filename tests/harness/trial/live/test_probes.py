@@ -17,6 +17,7 @@ class Pausable(Bench):
     def __init__(self, *, serves_when_paused):
         super().__init__(rate=100)
         self.driver.companions = self.driver.named_nodes = {}
+        self.driver.survives_on_all_nodes = ()
         self.paused, self.pauses = set(), 0
         self.accepts = lambda node, key: serves_when_paused or node not in self.paused
 
