@@ -9,12 +9,13 @@ from __future__ import annotations
 import json
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import asdict, dataclass, fields
 from enum import StrEnum
 from pathlib import Path
 from typing import Any, ClassVar, Self, TypeAlias, TypeVar, cast, get_args
 
 from seatrial.fault_traits import Trait, hold_in_sentence, traits_by_name
+from seatrial.membership import Membership
 
 Json: TypeAlias = Any
 
@@ -91,6 +92,7 @@ class FaultEvent:
     signalled_ns: int | None = None  # on the injection of a graceful stop, which is recorded once the nodes are gone
     round: int | None = None  # for a fault of a round: the number of that round, from 1
     played: list[Mapping[str, Json]] | None = None  # on the heal of rounds: the `outcome` of each, and what it did
+    membership: Membership | None = None  # the members after this event, or None while all nodes are voters
 
     def __post_init__(self) -> None:
         """Fill in the fields that an event from an earlier release lacks.
@@ -113,6 +115,12 @@ class FaultEvent:
     def has(self, trait: Trait) -> bool:
         """Return whether the fault has a trait."""
         return trait in (self.traits or ())
+
+
+def membership_at(faults: Iterable[FaultEvent], time_ns: float, nodes: Iterable[int]) -> Membership:
+    """Return the members of a cluster with these nodes at a time of its run. `math.inf` stands for the end."""
+    recorded = [event.membership for event in faults if event.time_ns <= time_ns]
+    return recorded[-1] if recorded and recorded[-1] else Membership(tuple(sorted(nodes)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -320,6 +328,8 @@ class MalformedRecord(ValueError):
 def to_json(record: AnyRecord) -> str:
     """Encode a record as one line of JSON, omitting fields that are None."""
     present = {name: value for name in _FIELDS[type(record)] if (value := getattr(record, name)) is not None}
+    if "membership" in present:
+        present["membership"] = {name: nodes for name, nodes in asdict(present["membership"]).items() if nodes}
     return _COMPACT_JSON.encode(present)
 
 
@@ -359,4 +369,6 @@ def _from_json(raw: dict[str, Json], kind: type[Record], index: int | None) -> R
             known[name] = tuple(known[name])
     if known.get("traits") is not None:
         known["traits"] = tuple(map(Trait, known["traits"]))
+    if known.get("membership") is not None:
+        known["membership"] = Membership(**{name: tuple(nodes) for name, nodes in known["membership"].items()})
     return kind(**known)

@@ -42,6 +42,7 @@ from seatrial.harness.cluster.status import (
 from seatrial.harness.cluster.survival import Survival
 from seatrial.history import Assertion
 from seatrial.lifetimes.cancellation import cancel_and_wait
+from seatrial.membership import Membership, Standing
 from seatrial.text.surrogates import encodable
 
 T = TypeVar("T")
@@ -117,6 +118,7 @@ class Cluster(NodeGroup):
         # Further environment variables for a node's next start only.
         self.next_environment: dict[int, Mapping[str, str]] = {}
         self.may_exit: Counter[int] = Counter()  # For each node, the number of active faults that allow it to exit.
+        self._standings: dict[int, Standing] = {}  # of the nodes that a fault has removed or added
 
     def unsupported_reason(self, need: str) -> str | None:
         """Return why this cluster lacks a capability, or None if it has it.
@@ -139,6 +141,21 @@ class Cluster(NodeGroup):
             lack = filters_lack(self.driver, has_namespaces=self.has_packets, has_engine=self.has_engine)
             return None if self.driver.test_hooks else lack
         return self.machines.unsupported_reason(need)
+
+    # -- members
+
+    @property
+    def membership(self) -> Membership:
+        """The current members. `nodes` also has the nodes that a fault has removed, which may still be running."""
+        membership = Membership(self.nodes)
+        for node, standing in self._standings.items():
+            if node in self.nodes:
+                membership = membership.changed(node, standing)
+        return membership
+
+    def note_standing(self, node: int, standing: Standing) -> None:
+        """Record what is now known about a node's membership."""
+        self._standings[node] = standing
 
     # -- unexpected exits
 

@@ -644,6 +644,7 @@ class _Nemesis:
             fields["struck"] = msgspec.to_builtins(turn.strike.record)
         if turn.hold is not None:
             fields |= {"held_node": turn.hold.node, "held_call": turn.hold.call, "held_site": turn.hold.site}
+        membership = self._cluster.membership
         self._emit(
             FaultEvent(
                 time_ns=self._now_ns(),
@@ -653,6 +654,7 @@ class _Nemesis:
                 traits=() if type == "skip" else tuple(sorted(turn.fault.traits)),  # It has done nothing.
                 majority=self._cluster.connected_majority(),
                 round=turn.round,
+                membership=None if membership.voters == self._cluster.nodes else membership,
                 **fields,
             )
         )
