@@ -132,7 +132,7 @@ def test_the_checklist_reads_the_receiver_of_a_snapshot(engine, tmp_path, has_mi
     space = Space.of({"system": str(system), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"})
     items = run_checklist(Checklist(planned_items(space, 1)), Facts(), space, tmp_path / "runs")
     states = {item.name: item.state for item in items}
-    assert states == dict.fromkeys(CHECKLIST, "passed") | {"snapshot": snapshot, "member-replaced": "not tested"}
+    assert states == dict.fromkeys(CHECKLIST, "passed") | {"snapshot": snapshot}
 
 
 @pytest.mark.slow

@@ -32,8 +32,8 @@ MISTAKES = {
     "quorum-lost": ("own_term && majority(copies)", f"own_term && (majority(copies) || {SILENT_PEERS})", "lost-write"),
     "uncommitted": ("    load();\n", "load(), commit = last(), apply();", ""),
     "leader-and-follower": (
-        "term++, vote = me,",
-        "if (role == CANDIDATE) abort(); term++, vote = me,",
+        "    role = is_removed() ?",
+        "if (role == CANDIDATE && type == PREVOTE) abort(); role = is_removed() ?",
         "process-crashed",
     ),
     "three-leaders": ("now >= election_at) campaign", "now >= election_at && !restarted) campaign", "majority-stalls"),
@@ -57,7 +57,6 @@ COUNTERS = {
         long result = e->if_version""",
 }
 OPERATIONS = """
-[operations]
 add = { method = "POST", path = "/api/v1/kv/{key}", body = "{number}" }
 show = { path = "/api/v1/kv/{key}" }
 """
@@ -105,9 +104,9 @@ def run_items(directory, names, old="", new="", *, has_status=True, features=Non
 
 @pytest.mark.parametrize("has_status", [True, False])
 @pytest.mark.sampled(1)
-def test_the_sound_store_passes_every_item_that_it_has_the_operations_for(engine, tmp_path, has_status):
+def test_the_sound_store_passes_every_item(engine, tmp_path, has_status):
     items = run_items(tmp_path, CHECKLIST, has_status=has_status)
-    assert {name: item.detail for name, item in items.items() if item.state != "passed"}.keys() == {"member-replaced"}
+    assert not {name: item.detail for name, item in items.items() if item.state != "passed"}
     assert not [item.detail for item in items.values() if "without nodes" in item.detail]
     assert items["leader-killed"].detail.count("without node") == 1
 
