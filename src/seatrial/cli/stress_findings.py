@@ -24,6 +24,7 @@ from seatrial.harness.trial.settings.table import BadTrial
 from seatrial.stress.directories import failures_in
 from seatrial.stress.present.screen import VERDICT_STYLES, paragraphs_of
 from seatrial.stress.present.wording import command_for, describe_delay, describe_event
+from seatrial.stress.reports import without_events
 from seatrial.stress.result import StressResult, Validity
 from seatrial.stress.settings import Settings
 from seatrial.stress.storing import Store, StoredFailure, unstored
@@ -90,7 +91,7 @@ def replay_command(path: Path, *, allow_code: bool, json: bool, verbose: bool) -
         summary += f"; {describe_missing(missing)}" if missing else ""
     elif failure.finding.doubt:
         validity, summary = "UNKNOWN", f"{summary}, but {failure.finding.doubt}"
-    output = outcome.output.decode(errors="replace")
+    output = without_events(outcome.output).decode(errors="replace")
     if json:
         reason = summary if validity == "UNKNOWN" else ""
         replayed = {"validity": validity, "reason": reason, "is_exact": is_exact, "digest": outcome.digest}

@@ -1,21 +1,21 @@
 """Reads what one run of a test program has reported: its failures, and how many tests it ran and skipped.
 
 Invariant: a run has failed only by its exit status, a sanitizer's report or the user's pattern. The formats of test
-frameworks merely name and describe such a failure.
+frameworks, and the events of `reports`, merely name and describe such a failure.
 """
 
 from __future__ import annotations
 
 import re
 import signal
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Final
 
-from seatrial.stress import go_output, rust_output
+from seatrial.stress import go_output, reports, rust_output
 from seatrial.stress.failures import Failure, distinct
-from seatrial.stress.result import Place, Symptom
+from seatrial.stress.result import Place, State, Symptom
 from seatrial.text.terminal import without_colors
 
 MESSAGE_CHARACTERS_MAX: Final = 1000
@@ -137,6 +137,8 @@ class Reading:
         passed: The tests and subtests that have passed, or None if the program does not name them.
         passes: The same names in order, with repetitions. A name that has a `test_file` occurs with it too.
         skipped_names: The tests and subtests of Go that have skipped themselves.
+        states: The state of each test, if the hooks of a runner have reported them.
+        running: The last test that has started and not ended, according to those hooks.
         expected_failures: The number of the tests in `ran` whose failure would not count.
         usage_error: The message of a runner that has rejected its arguments.
         cached_result: The line in which a tool has reported a stored result.
@@ -149,6 +151,8 @@ class Reading:
     passed: frozenset[str] | None = None
     passes: tuple[str, ...] = ()
     skipped_names: frozenset[str] = frozenset()
+    states: Mapping[str, State] = field(default_factory=dict)
+    running: str = ""
     expected_failures: int = 0
     usage_error: str = ""
     cached_result: str = ""
@@ -163,10 +167,12 @@ def read(
     has_sanitizer: Callable[[Sanitizer], bool] = lambda sanitizer: True,
 ) -> Reading:
     """Read a run that has ended by itself. A negative `status` is a signal, and `pattern` matches a failure."""
+    events = reports.events_in(output)
+    reported = reports.report_of(events)
     output = CTEST_PREFIX.sub("", plain(output)) if "Test project " in output else plain(output)
-    ran, skipped = _tally(output)
+    ran, skipped = (reported.ran, reported.skipped) if events else _tally(output)
     has_no_tests = status in FOUND_NO_TESTS and ran == 0
-    named = list(_failed_tests(output, directory)) if status else []
+    named = _named_failures(reported, output, status, directory) if status else []
     if report := _sanitizer_report(output, has_sanitizer):
         failures = (
             [replace(report, test=named[0].test, test_file=named[0].test_file)]
@@ -174,8 +180,7 @@ def read(
             else [report]
         )
     elif status and not has_no_tests:
-        last_of_each_test = {(failure.test_file, failure.test, failure.subtest): failure for failure in named}
-        failures = distinct(last_of_each_test.values()) or [_unnamed(output, status)]
+        failures = distinct(named) or [_unnamed(output, status)]
     elif pattern and (match := pattern.search(output)):
         start, end = output.rfind("\n", 0, match.start()) + 1, output.find("\n", match.end())
         failures = [Failure(message=output[start : end if end >= 0 else None])]
@@ -184,6 +189,9 @@ def read(
     shortened = (replace(one, message=one.message.strip()[:MESSAGE_CHARACTERS_MAX]) for one in failures)
     cached = CACHED_RESULT.search(output) if "cached)" in output or "> Task" in output else None
     passes = _passed_tests(output)
+    if events:
+        passes = [*(passes or ()), *reported.passes]
+    usage_error = reported.usage_error or usage_error_in(output) if status > 0 and not named and not ran else ""
     return Reading(
         failures=tuple(shortened),
         ran=ran,
@@ -191,10 +199,27 @@ def read(
         passed=None if passes is None else frozenset(passes),
         passes=tuple(passes or ()),
         skipped_names=go_output.skipped_tests(output),
-        expected_failures=sum(map(int, EXPECTED_FAILURES.findall(output[-MESSAGE_CHARACTERS_MAX:]))),
-        usage_error=usage_error_in(output) if status > 0 and not named and not ran else "",
+        states=reported.states,
+        running=reported.running[-1] if reported.running else "",
+        expected_failures=reported.expected_failures if events else _expected_failures_in(output),
+        usage_error=usage_error,
         cached_result=" ".join(cached[0].replace("\\t", " ").split()) if cached else "",
     )
+
+
+def _named_failures(reported: reports.Report, output: str, status: int, directory: str) -> list[Failure]:
+    """A test that is still running has ended the program, unless the runner has stopped at another failure."""
+    failures = reported.failures
+    if reported.running and (status < 0 or not failures):
+        failures = [*failures, replace(_unnamed(output, status), test=reported.running[-1])]
+    if failures:
+        return failures
+    last_of_each_test = {(one.test_file, one.test, one.subtest): one for one in _failed_tests(output, directory)}
+    return list(last_of_each_test.values())
+
+
+def _expected_failures_in(output: str) -> int:
+    return sum(map(int, EXPECTED_FAILURES.findall(output[-MESSAGE_CHARACTERS_MAX:])))
 
 
 def usage_error_in(output: str) -> str:
@@ -205,12 +230,13 @@ def usage_error_in(output: str) -> str:
 
 
 def plain(output: str) -> str:
-    """Remove colors, carriage returns, and the bytes with which Go marks its lines for `go test -json`."""
-    return re.sub(r"[\x16\x0e\x0f]|\r(?=\n)", "", without_colors(output))
+    """Remove events, colors, carriage returns, and the bytes with which Go marks its lines for `go test -json`."""
+    return re.sub(r"[\x16\x0e\x0f]|\r(?=\n)", "", without_colors(reports.EVENT.sub("", output)))
 
 
 def last_lines(output: str, count: int) -> list[str]:
-    return [line.strip() for line in plain(output[-MESSAGE_CHARACTERS_MAX:]).splitlines() if line.strip()][-count:]
+    end = reports.EVENT.sub("", output)[-MESSAGE_CHARACTERS_MAX:]
+    return [line.strip() for line in plain(end).splitlines() if line.strip()][-count:]
 
 
 def _tally(output: str) -> tuple[int | None, int]:

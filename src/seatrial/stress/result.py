@@ -155,6 +155,7 @@ class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
         needs_neighbours: Whether it can run only with them. Its `schedules` are then those of its program.
         skips_alone: Whether it needs them because it otherwise skips itself, and not because it fails.
         is_costly: Whether its first schedule was put off until the cheap tests had had theirs.
+        reported_tests: If it has several tests and their runner reports them, the state of each in one schedule.
     """
 
     name: str
@@ -176,6 +177,7 @@ class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
     doubted: tuple[int, ...] = ()
     subtests: int = 0
     subtest_schedules: int = 0
+    reported_tests: dict[str, State] = {}
 
 
 class ProgramResult(msgspec.Struct, frozen=True, kw_only=True):

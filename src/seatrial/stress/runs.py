@@ -166,7 +166,10 @@ class Reader:
             reading = replace(reading, usage_error=" ".join(plain(output).split())[:USAGE_CHARACTERS_MAX])
         failures = [self._with_place_of_crash(failure, outcome) for failure in reading.failures]
         if outcome.ending in (Ending.DEADLOCK, Ending.TIMEOUT):
-            failures.append(of_running_test(_hang_in(outcome), plain(output)))
+            hang = _hang_in(outcome)
+            failures.append(
+                replace(hang, test=reading.running) if reading.running else of_running_test(hang, plain(output))
+            )
         if self._test:
             failures = distinct(as_failure_of(self._test, failure) for failure in failures)
             if not failures and reading.ran != 0:  # The exit status decides, whatever the test has printed.

@@ -34,6 +34,7 @@ from seatrial.stress.failures import as_failure_of
 from seatrial.stress.go_output import GO_MAIN, started_tests
 from seatrial.stress.judging import Standing
 from seatrial.stress.reading import plain, qualified, read
+from seatrial.stress.reports import without_events
 from seatrial.stress.result import FORMAT, Finding, Phase, Place, ShownHold, StressResult, StuckThreads
 from seatrial.stress.runs import Reader, Rules
 from seatrial.stress.sources import source_at
@@ -115,7 +116,7 @@ class Store:
             if track.runner.read(stored.schedule, stored.outcome).failure_of(suspect.identity) is None:
                 note = "it did not fail again when it was stored; a file that it reads may have changed"
                 return replace(kept, notes=(note,))
-            (directory / OUTPUT).write_bytes(stored.outcome.output)
+            (directory / OUTPUT).write_bytes(without_events(stored.outcome.output))
             variables = keep_variables(self._environment)
         except (OSError, ValueError, CannotRunHere) as error:
             return replace(kept, notes=(f"it could not be stored: {error}",))

@@ -32,9 +32,10 @@ def format_junit(result: StressResult) -> bytes:
             element = _add_case(suite, test, case.group, case.wall_s / len(tests))
             _add(element, "failure", of_test[0].message, "\n\n".join(map(_details_of, of_test)))
             ElementTree.SubElement(element, "system-out").text = _text(of_test[0].output)
-        if not findings:
-            doubted = [failure for failure in result.doubted if failure.number in case.doubted]
-            _add_outcome(_add_case(suite, case.name, case.group, case.wall_s), case, doubted)
+        doubted = [failure for failure in result.doubted if failure.number in case.doubted]
+        others = _tests_without_findings(case, tests)
+        for test, state in others.items():
+            _add_outcome(_add_case(suite, test, case.group, case.wall_s / len(others)), case, state, doubted)
     if result.validity == "UNKNOWN" and suite.find("*/error") is None:
         _add(_add_case(suite, "run", "", 0), "error", result.reason, result.build_output)
     suite.set("tests", str(len(suite)))
@@ -44,17 +45,27 @@ def format_junit(result: StressResult) -> bytes:
     return written
 
 
+def _tests_without_findings(case: CaseResult, failing: Sequence[str]) -> dict[str, State]:
+    """Return the state of each test of a case that has no finding. A doubt about the case concerns all of them."""
+    states = {}
+    for test, state in case.reported_tests.items():
+        is_doubted = case.state is State.UNKNOWN or state is State.FAILED
+        if test not in failing:
+            states[test] = State.UNKNOWN if is_doubted else state
+    return states if states or failing else {case.name: case.state}
+
+
 def _add_case(suite: ElementTree.Element, name: str, group: str, time_s: float) -> ElementTree.Element:
     names = {"classname": _text(group or "seatrial"), "name": _text(name)}
     return ElementTree.SubElement(suite, "testcase", names, time=f"{time_s:.3f}")
 
 
-def _add_outcome(element: ElementTree.Element, case: CaseResult, doubted: Sequence[Finding]) -> None:
-    if case.state is State.UNKNOWN:
-        _add(element, "error", case.reason, "\n\n".join(map(_details_of, doubted)))
+def _add_outcome(element: ElementTree.Element, case: CaseResult, state: State, doubted: Sequence[Finding]) -> None:
+    if state is State.UNKNOWN:
+        _add(element, "error", case.reason or "it has no outcome of its own", "\n\n".join(map(_details_of, doubted)))
         if doubted:
             ElementTree.SubElement(element, "system-out").text = _text(doubted[0].output)
-    elif case.state is State.SKIPPED:
+    elif state is State.SKIPPED:
         _add(element, "skipped", "the test skipped itself")
     else:
         ElementTree.SubElement(element, "system-out").text = f"passed in {plural(case.schedules, 'schedule')}"

@@ -16,6 +16,7 @@ from seatrial.stress.judging import JudgedCase, JudgedFailure, verdict_on
 from seatrial.stress.observations import judge_tracks, judged_failures, seen_in
 from seatrial.stress.present.reasons import End, describe_controls, describe_doubt, duration, listed, quoted
 from seatrial.stress.reading import plain
+from seatrial.stress.reports import without_events
 from seatrial.stress.result import CaseResult, Finding, Need, Phase, ProgramResult, Rate, State, StressResult, Symptom
 from seatrial.stress.settings import Settings
 from seatrial.stress.sources import source_at
@@ -156,7 +157,13 @@ def _case_result(program: ProgramTracks, track: Track, judged: JudgedCase, end: 
         is_costly=track.is_costly,
         subtests=sum(subtest.schedules > 0 for subtest in track.subtests),
         subtest_schedules=sum(subtest.schedules for subtest in track.subtests),
+        reported_tests={} if track.case.is_one_test else _reported_tests(track),
     )
+
+
+def _reported_tests(track: Track) -> dict[str, State]:
+    """A schedule that has hung or crashed has not reached all tests, so one that has passed comes first."""
+    return dict((track.passing.reading if track.passing else track.first).states)
 
 
 def _reason_of(program: ProgramTracks, track: Track, judged: JudgedCase, end: End) -> str:
@@ -200,7 +207,7 @@ def _finding_of(inquiry: Inquiry, judged: JudgedFailure, end: End) -> Finding:
         without_holds=without_holds,
         stuck=failure.stuck or kept.stuck,
         notes=(*_notes_on_failure(inquiry, judged), *kept.notes),
-        output=plain(run.outcome.output[-OUTPUT_BYTES:].decode(errors="replace")),
+        output=plain(without_events(run.outcome.output)[-OUTPUT_BYTES:].decode(errors="replace")),
         directory=str(kept.directory or ""),
         subtest=failure.subtest,
         place=failure.location,

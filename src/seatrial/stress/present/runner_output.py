@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from seatrial.exit_status import EXIT_STATUS
 from seatrial.stress.judging import Standing
 from seatrial.stress.observations import judge_tracks, judged_failures
+from seatrial.stress.reports import without_events
 from seatrial.stress.result import State, StressResult
 from seatrial.stress.runs import Run
 from seatrial.stress.suites import go_tests
@@ -38,7 +39,7 @@ def print_for_tool(command: Invocation, result: StressResult, programs: Sequence
     is_quiet = is_go and go_tests.flag_of(command, "v") in ("", "false")
     for program in programs:
         for run in _runs_to_print(program, with_passing=not is_quiet):
-            stdout = run.outcome.stdout
+            stdout = without_events(run.outcome.stdout)
             sys.stdout.buffer.write(re.sub(rb"(?m)^\x16?(PASS|FAIL)\n\Z", b"", stdout) if is_go else stdout)
             sys.stdout.flush()
             sys.stderr.buffer.write(run.outcome.stderr)
