@@ -18,6 +18,9 @@ from hypothesis.internal.conjecture import providers
 # Nodes are forked from this process, and gRPC's handlers for that can hang in the child before it becomes a node.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
+# On GitHub, the findings of these tests are not those of the job.
+os.environ.pop("GITHUB_ACTIONS", None)
+
 # The private state of the tests, and of the commands that they start, is not the user's.
 STATE = os.environ["XDG_STATE_HOME"] = tempfile.mkdtemp(prefix="seatrial-test-state-")
 

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any, Final, TextIO
 
+from seatrial.text.github import is_on_github, without_commands
 from seatrial.text.terminal import printable_block
 
 UNKNOWN: Final = 2
@@ -181,6 +182,14 @@ def _interrupt_again(main: int) -> None:
     signal.pthread_kill(main, signal.SIGINT)
 
 
+class _TextForGitHub(io.TextIOWrapper):
+    """A stream on which no text that Seatrial quotes can give a command to the runner."""
+
+    def write(self, text: str, /) -> int:
+        super().write(without_commands(text))
+        return len(text)
+
+
 class _Stream(io.FileIO):
     """A standard stream whose errors include its name. A failure to write to standard error is ignored."""
 
@@ -196,7 +205,8 @@ class _Stream(io.FileIO):
         # With PYTHONUNBUFFERED, Python sets `write_through` but not `line_buffering`.
         at_once = getattr(like, "write_through", False)
         by_line = like is not None and bool(like.isatty() or like.line_buffering or at_once)
-        self.text = io.TextIOWrapper(io.BufferedWriter(self), encoding, "backslashreplace", line_buffering=by_line)
+        wrapper = _TextForGitHub if is_on_github() else io.TextIOWrapper
+        self.text = wrapper(io.BufferedWriter(self), encoding, "backslashreplace", line_buffering=by_line)
 
     def write(self, data: Any, /) -> int:
         size = memoryview(data).nbytes

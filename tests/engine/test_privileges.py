@@ -25,6 +25,8 @@ def show(result):
     print(errno.errorcode[ctypes.get_errno()] if result < 0 else "allowed")
 show(libc.socket(socket.AF_ALG, socket.SOCK_SEQPACKET, 0))
 show(libc.socket(socket.AF_VSOCK, socket.SOCK_STREAM, 0))
+show(libc.socketpair(socket.AF_ALG, socket.SOCK_SEQPACKET, 0, (ctypes.c_int * 2)()))
+show(libc.socketpair(socket.AF_UNIX, socket.SOCK_STREAM, 0, (ctypes.c_int * 2)()))
 show(libc.personality(0x400000))  # READ_IMPLIES_EXEC
 show(libc.unshare(0x12000000))  # CLONE_NEWUSER | CLONE_NEWCGROUP
 show(libc.syscall(425, 0, 0))  # io_uring_setup
@@ -80,7 +82,7 @@ def test_the_profile_denies_what_it_does_not_list():
 @needs_libseccomp
 def test_the_profile_denies_what_the_engine_does_not_need():
     output = subprocess.check_output([*UNDER_PROFILE, sys.executable, "-c", PROBE], text=True, timeout=120)
-    assert output.split() == ["EPERM"] * 6 + ["ENOSYS"]
+    assert output.split() == [*["EPERM"] * 3, "allowed", *["EPERM"] * 4, "ENOSYS"]
 
 
 @pytest.mark.slow

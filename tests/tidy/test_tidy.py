@@ -24,12 +24,13 @@ DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 # These modules import nothing else from the project, and every package may import them.
 SHARED = {"env", "marks", "inputs", "text", "lifetimes", "exit_status", "history"}
 SHARED |= {"assumptions", "fault_traits", "http_guard", "idle_leader", "output_files", "cache", "errors", "frames"}
-SHARED |= {"membership"}
+SHARED |= {"findings_file", "membership"}
 SHARED |= {"private_state", "secret_names", "socket_owners"}
 # Allowed imports, keyed by package. The longest matching key applies, and a package may always import itself.
 MAY_IMPORT = {
     **dict.fromkeys(SHARED, ""),
-    "exit_status": "text.terminal",
+    "exit_status": "text.terminal text.github",
+    "findings_file": "inputs text",
     "history": "fault_traits membership",
     "http_guard": "inputs.addresses",
     "inputs": "text",

@@ -622,6 +622,9 @@ def doctor(
     env: Annotated[str | None, Option(help="Where the nodes run: local, netns or exact. Default: local.")] = None,
     consistency: Annotated[str | None, Option(help="The level to check, as in `seatrial run`.")] = None,
     option: SystemOptions = None,
+    apparmor: Annotated[
+        bool, Option("--apparmor", help="Only print the AppArmor profile that Seatrial needs on Ubuntu 24.04.")
+    ] = False,
     json: Json = False,
 ) -> int:
     """Report which environments and faults work on this host, or check the description of a system.
@@ -636,6 +639,10 @@ def doctor(
         seatrial doctor
         seatrial doctor --system mystore.toml
     """
+    if apparmor:
+        from seatrial.cli.doctor.host import apparmor_command
+
+        return apparmor_command()
     workloads = workload and tuple(workload.split(","))
     given = {"system": system, "nodes": nodes, "workloads": workloads, "client": client, "environment": env}
     settings = {"consistency": consistency, "options": option and dict(map(key_and_value, option))}

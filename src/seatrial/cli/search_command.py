@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import json as json_library
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -45,6 +45,7 @@ from seatrial.harness.trial.runners.repeat import Repeats, Runner
 from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output, require_place_for_junit
 from seatrial.output_files import write_output
+from seatrial.text import github
 from seatrial.text.preparations import preparations
 from seatrial.text.wording import plural
 
@@ -140,7 +141,16 @@ def _print(system: str, data: Mapping[str, Any], *, json: bool, junit_file: Path
     if junit_file is not None:
         write_output(junit_file, format_junit(result))
     print(json_library.dumps(data) if json else format_summary(system, result, verbose=verbose))
+    if github.is_on_github():
+        github.report(format_summary(system, result, verbose=False), _annotations_of(result))
     return EXIT_STATUS[result.validity]
+
+
+def _annotations_of(result: SearchResult) -> Iterator[github.Annotation]:
+    for finding in (one for first in result.findings for one in (first, *first.related)):
+        file, _, line = (finding.location or finding.place).rpartition(":")
+        if file and line.isdecimal():
+            yield github.Annotation(file, int(line), finding.title, finding.message)
 
 
 def _conclude(search: Coordinator, ended: Ended, limit: TimeLimit, lcov: Path | None) -> dict[str, Any]:

@@ -12,10 +12,11 @@ from typing import Any, Final
 from msgspec import structs
 
 from seatrial.checkers.problems import OF_STATUSES, Harm, Problem, Signature
+from seatrial.findings_file import FINDINGS
 from seatrial.harness.output.report.summary import MalformedVerdict, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.findings.stored_findings import read_findings
-from seatrial.harness.search.record.directory import DEPTH_MAX, FINDINGS, ListedFinding, Listing
+from seatrial.harness.search.record.directory import DEPTH_MAX, ListedFinding, Listing
 from seatrial.harness.trial.runners.exact.stored import had_holds_at_all_times
 from seatrial.harness.trial.runners.shrink_command import SMALLEST
 from seatrial.harness.trial.settings.fallback import for_this_host

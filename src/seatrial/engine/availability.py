@@ -7,6 +7,7 @@ from typing import Final
 
 from seatrial.engine.execution import Execution, Settings, execute
 from seatrial.errors import CannotRunHere
+from seatrial.text import apparmor_advice
 from seatrial.text.container_advice import ADVICE, is_in_container
 
 # For the pipe, the engine must also follow a fork and borrow a descriptor.
@@ -24,7 +25,11 @@ def unavailable() -> str | None:
     except OSError as error:
         return f"the engine cannot be started: {error}; set XDG_CACHE_HOME to a directory that allows programs"
     problem = _problem_of(execution)
-    return f"{problem}. In a container, first {ADVICE}" if problem and is_in_container() else problem
+    if problem and is_in_container():
+        return f"{problem}. In a container, first {ADVICE}"
+    if problem and apparmor_advice.is_restricted():
+        return f"{problem.partition('. ')[0]}. {apparmor_advice.REMEDY}"  # The rest is the engine's general advice.
+    return problem
 
 
 def _problem_of(execution: Execution) -> str | None:

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from seatrial.cli import launcher
-from seatrial.cli.doctor.host import host_command
+from seatrial.cli.doctor.host import apparmor_command, host_command
 from seatrial.harness.environments.local.linux import disk_faults
 from seatrial.harness.environments.local.netns.unshare import ALLOW, remedy
 from seatrial.text.container_advice import ADVICE, is_in_container
@@ -37,9 +37,22 @@ def test_a_seccomp_listener_is_reported_with_its_usual_cause():
 def test_the_setting_that_forbids_user_namespaces_is_named(tmp_path):
     (tmp_path / "kernel").mkdir()
     (setting := tmp_path / "kernel/apparmor_restrict_unprivileged_userns").write_text("1\n")
-    assert remedy(tmp_path).endswith("`sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0`")
+    assert remedy(tmp_path).endswith("`sudo apparmor_parser -r /etc/apparmor.d/seatrial`")
     setting.write_text("0\n")
     assert remedy(tmp_path) == (ADVICE if is_in_container() else ALLOW)
+    (tmp_path / "kernel/unprivileged_userns_clone").write_text("0\n")
+    assert remedy(tmp_path).endswith("`sudo sysctl kernel.unprivileged_userns_clone=1`")
+
+
+def test_the_profile_for_apparmor_names_only_the_program_to_which_the_command_links(tmp_path, monkeypatch, capsys):
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "a*[b]").touch(0o755)
+    (tmp_path / "bin/seatrial").symlink_to(tmp_path / "a*[b]")
+    monkeypatch.setenv("PATH", str(tmp_path / "bin"))
+    assert apparmor_command() == 0
+    assert rf'profile seatrial "{tmp_path}/a\*\[b\]" flags=(unconfined)' in capsys.readouterr().out
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert apparmor_command() == 2
 
 
 def test_on_macos_no_environment_works(monkeypatch, capsys):

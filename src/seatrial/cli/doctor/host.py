@@ -9,17 +9,29 @@ import sys
 import textwrap
 from collections import defaultdict
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
+from seatrial.exit_status import print_error
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.drivers.packages import package_managers
 from seatrial.harness.environments.local.machine_faults import host_lacks
 from seatrial.harness.environments.registry import ENVIRONMENTS, LOCAL, NETNS
 from seatrial.harness.faults import registry as faults
+from seatrial.text.apparmor_advice import profile_for
 from seatrial.text.ending import GAP, Step, next_steps
 from seatrial.text.screen import as_text, terminal_columns
 
 INDENT: Final = 11
+
+
+def apparmor_command() -> int:
+    """Print the AppArmor profile of the program that the user's shell starts, and return the exit status."""
+    program = shutil.which("seatrial")
+    if program is None:
+        return print_error("`seatrial` is not on the PATH; add its directory, or activate its virtual environment")
+    print(profile_for(Path(program)))
+    return 0
 
 
 def fault_lacks(need: str) -> str | None:

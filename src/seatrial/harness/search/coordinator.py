@@ -339,6 +339,7 @@ def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier) -> Began:
         earlier=[journal.began.id for journal in earlier.journals],
         stored=earlier.stored,
         given=earlier.given,
+        of_stress=earlier.of_stress,
         checklist=planned_items(space, space.base.seed + earlier.memory.drawn, obstacle),
         facts=first_facts(space),
         majority_serves=space.driver.majority_serves,

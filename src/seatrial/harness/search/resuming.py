@@ -10,17 +10,19 @@ from pathlib import Path
 import msgspec
 from msgspec import structs
 
+from seatrial.findings_file import FINDINGS, Unread
 from seatrial.harness.output.rundir import write_whole
 from seatrial.harness.search.findings.examination import doubts_of
 from seatrial.harness.search.findings.stored_findings import (
     StoredFinding,
     appended,
     encode_findings,
+    entries_of_stress,
     joined,
     load_findings,
 )
 from seatrial.harness.search.record.campaign import Campaign
-from seatrial.harness.search.record.directory import FINDINGS, Listing
+from seatrial.harness.search.record.directory import Listing
 from seatrial.harness.search.record.journal import OTHERS, Journal, Ran, Saved, Spent, journals_in, place_of_copy
 from seatrial.harness.search.record.memory import MEMORY, Memory, load_memory
 from seatrial.harness.search.record.totals import Totals
@@ -35,12 +37,14 @@ class Earlier:
 
     Attributes:
         given: The number of the `stored` entries that are from `--findings`. They come first.
+        of_stress: The entries that `--findings` has for `seatrial stress`.
         saved: The entries that the directory's findings.toml had at the start, when it contained `saved_text`.
     """
 
     memory: Memory
     stored: Sequence[StoredFinding] = ()
     given: int = 0
+    of_stress: Sequence[Unread] = ()
     saved: Sequence[StoredFinding] = ()
     saved_text: str = ""
     journals: Sequence[Journal] = ()
@@ -52,10 +56,10 @@ class Earlier:
     def load(cls, system: str, base: Trial, findings: Path | None, resume: Path | None) -> Earlier:
         """Read `--findings`, and the directory or the file of `--resume`. Raises BadTrial."""
         given = [] if findings is None else load_findings(findings, base)
-        if resume is None:
-            return cls(memory=Memory(system=system), stored=given, given=len(given))
-        if not resume.is_dir():
-            return cls(memory=load_memory(resume, system), stored=given, given=len(given), memory_file=resume)
+        of_stress = [] if findings is None else entries_of_stress(findings)
+        if resume is None or not resume.is_dir():
+            memory = Memory(system=system) if resume is None else load_memory(resume, system)
+            return cls(memory=memory, stored=given, given=len(given), of_stress=of_stress, memory_file=resume)
         memory, journals = load_memory(resume / MEMORY, system), journals_in(resume)
         listing = Listing.of(resume) if memory.seed is msgspec.UNSET else None
         if listing is not None and listing.seed is not None:
@@ -66,6 +70,7 @@ class Earlier:
             memory=memory,
             stored=resumed if findings is None else joined(given, _without_copied_reasons(resumed, journals)),
             given=len(given),
+            of_stress=of_stress,
             saved=saved,
             saved_text=_text_of(resume / FINDINGS),
             journals=journals,
@@ -81,7 +86,8 @@ class Earlier:
         text = _text_of(self.directory / FINDINGS)
         new = joined(self.saved, entries)[len(self.saved) :]
         is_edited = text not in ("", self.saved_text)
-        write_whole(self.directory / FINDINGS, appended(text, new) if is_edited else encode_findings(entries))
+        updated = appended(text, new) if is_edited else encode_findings(entries, self.of_stress)
+        write_whole(self.directory / FINDINGS, updated)
 
 
 def _text_of(path: Path) -> str:

@@ -1,12 +1,7 @@
-"""The file of findings that a project keeps. Each is a regression test, and can be accepted.
-
-Invariant: a search writes every entry that it has read, so its file can replace the one that it was given.
-"""
+"""The entries of a search in the file of findings. Each is a regression test, and can be accepted."""
 
 from __future__ import annotations
 
-import re
-import sys
 from collections.abc import Collection, Hashable, Sequence
 from dataclasses import replace
 from functools import cached_property
@@ -18,6 +13,7 @@ from msgspec import structs
 
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity, only_one_of
 from seatrial.checkers.problems import Harm, Problem, Signature
+from seatrial.findings_file import FindingsFile, Unread, check_acceptance, encode_file, read_file
 from seatrial.harness.cluster.logs import pattern_of
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.search.findings.examination import Failure
@@ -28,28 +24,9 @@ from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.sequences import Case
-from seatrial.inputs.files import toml_of
-from seatrial.inputs.structs import parse_struct
-from seatrial.text.surrogates import with_encodable_texts
-from seatrial.text.terminal import printable
-from seatrial.text.toml_layout import toml_text
 
-FORMAT: Final = 1
 LOG_LINES_MAX: Final = 4
 ALWAYS_STORED: Final = ("nodes", "workloads", "seed")
-HEADER: Final = "# For `seatrial search --findings`. To accept a finding, write the reason after `accepted`.\n\n"
-# A value of `accepted` that denies the acceptance. "no fix is planned" is a reason.
-_DENIAL: Final = re.compile(
-    r"""
-    \s+$
-    | \W* (?: n | not | off | 0 | none | null | nil ) \W*$
-    | \W* (?: no | nope | false | never | rejected | unaccepted | not (?:.yet|.accepted)+ )
-      (?: \W*$ | \s*[,;:(!.] | \s+- )
-    """,
-    re.IGNORECASE | re.VERBOSE,
-)
-# A value that accepts a finding, although it only stands in for a reason.
-_PLACEHOLDER: Final = re.compile(r"\W+|\W*(?:to.?do|tb[acd]|fixme|xxx|wip|pending|maybe|n/a)\W*", re.IGNORECASE)
 
 
 class StoredCause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -193,34 +170,20 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         return trial
 
 
-class _File(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    format: int = FORMAT
-    finding: list[StoredFinding] = []
-
-
 def read_findings(path: Path) -> list[StoredFinding]:
     """Read a file of findings, and warn of each acceptance without a reason. Raises BadTrial, which names the file."""
     try:
-        file = parse_struct(toml_of(path.read_bytes()), _File)
-    except OSError as error:
-        raise BadTrial(f"cannot read {path}: {error.strerror}") from error
+        file = read_file(path, FindingsFile[StoredFinding, Unread])
+        for finding in file.finding:
+            check_acceptance(path, finding.title, finding.accepted, job="search")
     except ValueError as error:
-        raise BadTrial(f"{path}: {error}") from error
-    if file.format > FORMAT:
-        raise BadTrial(f"{path} has format {file.format}; upgrade Seatrial to read it")
-    for finding in file.finding:
-        if _DENIAL.match(finding.accepted):
-            raise BadTrial(
-                f"{path}: the finding '{finding.title}' has accepted = {finding.accepted!r}, but any text accepts it; "
-                'write the reason to accept it, or "" to let it fail the search'
-            )
-        if _PLACEHOLDER.fullmatch(finding.accepted):
-            warning = (
-                f"warning: {path}: accepted = {finding.accepted!r} accepts the finding '{finding.title}'; "
-                'write the reason, or "" to let it fail the search'
-            )
-            print(printable(warning), file=sys.stderr, flush=True)
+        raise BadTrial(str(error)) from error
     return file.finding
+
+
+def entries_of_stress(path: Path) -> list[Unread]:
+    """Return the entries that a search only passes on. `read_findings` must have accepted the file."""
+    return read_file(path, FindingsFile[Unread, Unread]).test
 
 
 def load_findings(path: Path, base: Trial) -> list[StoredFinding]:
@@ -243,9 +206,8 @@ def joined(*files: Sequence[StoredFinding]) -> list[StoredFinding]:
     return entries
 
 
-def encode_findings(findings: Sequence[StoredFinding]) -> str:
-    data = with_encodable_texts(msgspec.to_builtins(_File(finding=list(findings))))
-    return HEADER + toml_text(data)
+def encode_findings(findings: Sequence[StoredFinding], of_stress: Sequence[Unread] = ()) -> str:
+    return encode_file(findings, of_stress)
 
 
 def appended(text: str, findings: Sequence[StoredFinding]) -> str:

@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import structs
 
+from seatrial.findings_file import FINDINGS
 from seatrial.harness.output.report.html import render_search
 from seatrial.harness.output.rundir import write_whole
 from seatrial.harness.search.findings.stored_findings import encode_findings
@@ -18,7 +19,7 @@ from seatrial.harness.search.present.gaps import best_setting, known_facts, not_
 from seatrial.harness.search.present.last_screen import commands_for, earlier_with_run
 from seatrial.harness.search.present.short_names import ShortNames
 from seatrial.harness.search.record.campaign import Campaign
-from seatrial.harness.search.record.directory import FINDINGS, OVERVIEW, RESULT
+from seatrial.harness.search.record.directory import OVERVIEW, RESULT
 from seatrial.harness.search.record.journal import Began
 from seatrial.harness.search.record.result import SearchResult
 from seatrial.inputs.system_names import shown_name
@@ -64,7 +65,7 @@ class Reports:
         if self.campaign.totals.coverage.programs:
             self.campaign.totals.coverage.save(self.root)
         if entries := self.campaign.to_store(self.began.base):
-            write_whole(self.root / FINDINGS, encode_findings(entries))
+            write_whole(self.root / FINDINGS, encode_findings(entries, self.began.of_stress))
             result = structs.replace(result, findings_file=str(self.root / FINDINGS))
         self.write(result.to_data())
         return result

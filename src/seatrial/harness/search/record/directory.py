@@ -17,7 +17,6 @@ from seatrial.inputs.structs import parse_struct_json
 
 RESULT: Final = "search.json"
 OVERVIEW: Final = "report.html"
-FINDINGS: Final = "findings.toml"
 DEPTH_MAX: Final = 2  # A run is `seed-N` or `retry-N/seed-N`.
 
 

@@ -20,6 +20,7 @@ from msgspec import structs
 from seatrial.checkers.problems import Signature
 from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY
 from seatrial.engine.coverage import Coverage
+from seatrial.findings_file import Unread
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.search.checklist.items import PlannedItem
 from seatrial.harness.search.checklist.table import CHECKLIST
@@ -56,6 +57,7 @@ class Began(msgspec.Struct, frozen=True, kw_only=True, tag="began"):
     earlier: Sequence[str] = ()
     stored: Sequence[StoredFinding] = ()
     given: int = 0  # The first so many of them are those of `--findings`.
+    of_stress: Sequence[Unread] = ()  # the entries of `--findings` that the search only passes on
     checklist: Sequence[PlannedItem] = ()
     majority_serves: bool | None = None
     facts: Sequence[Fact] = ()  # those that were known without a run

@@ -38,6 +38,7 @@ class ShownFinding(ShownGroup, frozen=True, kw_only=True):
     harm: str
     error: str
     place: str
+    location: str = ""  # the file and the line of `place`, such as "raft.go:12"
     is_minimal: bool
     is_new: bool
     accepted: str

@@ -95,6 +95,7 @@ class FindingDescriptions:
             harm=str(signature.harm),
             error=signature.error,
             place=signature.place,
+            location=failure.problem.location,
             is_minimal=finding.is_minimal,
             is_new=not accepted and self.findings.entry_of(finding) is None,
             accepted=accepted,

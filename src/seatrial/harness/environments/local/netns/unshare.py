@@ -11,18 +11,18 @@ from typing import Final
 from seatrial.harness.environments.local.linux.host import call_libc
 from seatrial.harness.environments.local.netns.netlink import Netlink
 from seatrial.harness.environments.local.netns.subordinate_ids import mapped_afterwards
+from seatrial.text import apparmor_advice
 from seatrial.text.container_advice import ADVICE, is_in_container
 
 _NEW_USER, _NEW_NETWORK, _NEW_MOUNTS = 0x10000000, 0x40000000, 0x20000
 _ONE_WAY = 0x84000  # MS_REC | MS_SLAVE
 
 ALLOW: Final = (
-    "ask for root, or allow user namespaces: `sysctl user.max_user_namespaces=10000`, on Ubuntu `sysctl "
-    "kernel.apparmor_restrict_unprivileged_userns=0`, on older Debians `sysctl kernel.unprivileged_userns_clone=1`"
+    "ask for root, or allow user namespaces: `sysctl user.max_user_namespaces=10000`, on older Debians `sysctl "
+    "kernel.unprivileged_userns_clone=1`, on Ubuntu with the profile that `seatrial doctor --apparmor` prints"
 )
 # A kernel setting that forbids user or network namespaces -> its value then, and the value that allows them.
 RESTRICTIONS: Final = {
-    "kernel.apparmor_restrict_unprivileged_userns": ("1", "0"),  # Ubuntu 24.04 and later
     "kernel.unprivileged_userns_clone": ("0", "1"),
     "user.max_user_namespaces": ("0", "10000"),
     "user.max_net_namespaces": ("0", "10000"),
@@ -31,6 +31,8 @@ RESTRICTIONS: Final = {
 
 def remedy(settings: Path = Path("/proc/sys")) -> str:
     """Return the command that allows user namespaces on this host, or all candidates if the cause is not visible."""
+    if apparmor_advice.is_restricted(settings):
+        return apparmor_advice.REMEDY
     for name, (forbidding, allowing) in RESTRICTIONS.items():
         with suppress(OSError):
             if settings.joinpath(*name.split(".")).read_text().strip() == forbidding:
