@@ -132,6 +132,7 @@ class RecordedCluster(Cluster):
     next_environment = _shared("next_environment")
     start_notes = _shared("start_notes")
     may_exit = _shared("may_exit")
+    standings = _shared("standings")
     answers_at_once = _shared("answers_at_once")
     has_links = _shared("has_links")
     has_engine = _shared("has_engine")

@@ -118,7 +118,7 @@ class Cluster(NodeGroup):
         # Further environment variables for a node's next start only.
         self.next_environment: dict[int, Mapping[str, str]] = {}
         self.may_exit: Counter[int] = Counter()  # For each node, the number of active faults that allow it to exit.
-        self._standings: dict[int, Standing] = {}  # of the nodes that a fault has removed or added
+        self.standings: dict[int, Standing] = {}  # The faults that remove or add a node record its standing here.
 
     def unsupported_reason(self, need: str) -> str | None:
         """Return why this cluster lacks a capability, or None if it has it.
@@ -148,14 +148,10 @@ class Cluster(NodeGroup):
     def membership(self) -> Membership:
         """The current members. `nodes` also has the nodes that a fault has removed, which may still be running."""
         membership = Membership(self.nodes)
-        for node, standing in self._standings.items():
+        for node, standing in self.standings.items():
             if node in self.nodes:
                 membership = membership.changed(node, standing)
         return membership
-
-    def note_standing(self, node: int, standing: Standing) -> None:
-        """Record what is now known about a node's membership."""
-        self._standings[node] = standing
 
     # -- unexpected exits
 
