@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from enum import StrEnum
+from typing import Final
 
 import msgspec
 
@@ -12,6 +13,7 @@ class StopKind(StrEnum):
     """The kinds of event that keep a run from doing all that was planned."""
 
     VIOLATION = "violation"  # A check during the run found one.
+    CHECK_CUT_SHORT = "check-cut-short"  # A slow check was ended, because the run had already shown harm.
     NODE_LOST = "node-lost"  # A node crashed or never became ready.
     OUTAGE = "outage"  # The healed cluster refused a request, or never answered it.
     OUTAGE_CUT_SHORT = "outage-cut-short"  # An outage got only the trial's `outage_wait_s`, so it is not proven.
@@ -27,6 +29,10 @@ class StopKind(StrEnum):
     HARNESS_FAILED = "harness-failed"
     RECORDS_MISSING = "records-missing"
     UNSPECIFIED = "unspecified"  # The stored record has only the text.
+
+
+# After these, the history may lack the final reads, or the wait that must precede them.
+WITHOUT_END: Final = (StopKind.CHECK_CUT_SHORT, StopKind.OUTAGE_CUT_SHORT)
 
 
 class Stop(msgspec.Struct, frozen=True):

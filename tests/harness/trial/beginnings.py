@@ -15,7 +15,7 @@ def assert_no_violation_in_a_beginning(run: RunDirectory) -> None:
     ops, statuses = list(run.load_history()), run.load_statuses()
     assert ops
     for kept in (KEPT, 40):
-        watch = RecentRecordsCheck(Trial.load(run.trial), kept)
+        watch = RecentRecordsCheck.of(Trial.load(run.trial), kept)
         assert watch.watched
         for part in range(PARTS):
             new = [whole[len(whole) * part // PARTS : len(whole) * (part + 1) // PARTS] for whole in (ops, statuses)]

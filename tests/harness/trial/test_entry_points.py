@@ -122,7 +122,7 @@ def test_the_verdict_does_not_depend_on_the_entry_point(entry_point, driver, rec
     (tmp_path / "mine.py").write_text(DRIVER)
     trial = Trial(system=f"{tmp_path}/mine.py:{driver}", nodes=1, workloads=("kv",))
     assert entry_point(trial, tmp_path, *records)["validity"] == expected.name
-    assert bool(RecentRecordsCheck(trial).add_records(*records)) is (expected is Validity.INVALID)
+    assert bool(RecentRecordsCheck.of(trial).add_records(*records)) is (expected is Validity.INVALID)
 
 
 def test_a_stored_bank_run_is_checked_without_its_client(tmp_path):

@@ -84,6 +84,7 @@ class LoadShape:
         # Key prefixes, each with a node that must get some of their requests, because it has yet to show that it works.
         self.directed: list[tuple[str, int]] = []
         self.is_eased = False  # whether clients that got no response take turns
+        self.is_majority_stalled = False  # whether a majority that must serve has accepted no write for a while
         self._burst_until = -math.inf
         self._quiet_from = self._quiet_until = -math.inf
         self._quiet_under: int | None = None  # the id of the fault that began the quiet period

@@ -25,6 +25,7 @@ from seatrial.harness.workloads.load import LoadShape, PaddingClient
 from seatrial.harness.workloads.reading_back import ReadingBack
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.resting import rest
+from seatrial.harness.workloads.thinning import NOT_SENT, WriteThinning
 from seatrial.history import Json, OpType
 from seatrial.lifetimes.cancellation import cancel_and_wait
 
@@ -107,6 +108,8 @@ class _Load:
         self._now = asyncio.get_running_loop().time
         self._clients = self.workload.clients
         self._interval_s = self._clients / self.workload.rate if self.workload.rate else 0.0
+        # The generators of other workloads count on each request being sent.
+        self._thinning = WriteThinning(self.shape, self._clients) if isinstance(self.workload, KvWorkload) else None
         self._waiting_since: dict[int, float] = {}  # by the index of each client that has a request in flight
         self._pausing: dict[int, asyncio.Task[Any] | None] = {}  # by the index of each client between two requests
 
@@ -137,6 +140,13 @@ class _Load:
         has_equal_clients = isinstance(self.workload, KvWorkload)  # Only interchangeable clients can be left out.
         return self.shape.is_quiet(now) or (has_equal_clients and self.shape.sits_out(number, self._clients))
 
+    async def _await_turn(self, number: int, unanswered: Request) -> None:
+        """Wait for the client's turn if the load is eased. One whose writes thin out goes on reading instead."""
+        if self._thinning and unanswered.f != "read":
+            return
+        while self.shape.must_wait(number, self._clients, self._now()) and not self.stop.is_set():
+            await asyncio.sleep(IDLE_S)
+
     async def run_client(self, number: int, client: Client) -> None:
         shape, generator = self.shape, self.generator
         logical = self.record.new_client()  # The client's number in the history.
@@ -166,18 +176,25 @@ class _Load:
             if request is None:
                 await asyncio.sleep(IDLE_S)
                 continue
-            self._waiting_since[number] = now
             failing_since = failing_since if errors else now
+            pause_s = self._thinning.pause_instead_of(number, request, now) if self._thinning else None
+            if pause_s is not None:
+                generator.completed(request, NOT_SENT)
+                errors += 1
+                due = max(due, now + pause_s + _pause_s(errors))
+                continue
+            self._waiting_since[number] = now
             is_connected = True
             completion = await self.perform(client, shape.direct(request, number), logical)
             del self._waiting_since[number]
             generator.completed(request, completion)
+            if self._thinning:
+                self._thinning.note(number, request, completion, self._now() - now)
             errors = 0 if completion.type is OpType.OK else errors + 1
             if completion.type is OpType.INFO:
                 logical = self.record.new_client()
                 await client.reconnect()
-                while shape.must_wait(number, self._clients, self._now()) and not self.stop.is_set():
-                    await asyncio.sleep(IDLE_S)
+                await self._await_turn(number, request)
             if errors and self._now() - failing_since >= BACK_OFF_AFTER_S:
                 await shape.back_off()
 

@@ -26,7 +26,7 @@ from seatrial.checkers.problems import (
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.recovery_audit import AUDIT
 from seatrial.checkers.replica_equality import ReplicaEquality
-from seatrial.checkers.stops import Stop, StopKind
+from seatrial.checkers.stops import WITHOUT_END, Stop, StopKind
 from seatrial.harness.trial.judge import conditions
 from seatrial.harness.trial.judge.result import Result, defects_of, signature_of
 
@@ -59,7 +59,7 @@ NEED_A_WORKING_CLUSTER: Final = frozenset(
         ReplicaEquality.name,
     }
 )
-WITHOUT_FINAL_READS: Final = (StopKind.NODE_LOST, StopKind.READS_UNANSWERED)
+WITHOUT_FINAL_READS: Final = (StopKind.NODE_LOST, StopKind.READS_UNANSWERED, *WITHOUT_END)
 
 
 def with_causes(result: Result, stops: Sequence[Stop], history_checkers: Collection[str]) -> Result:
@@ -83,8 +83,9 @@ def with_causes(result: Result, stops: Sequence[Stop], history_checkers: Collect
 
 
 def _cause_of(stop: Stop, result: Result) -> Signature | None:
-    if stop.kind is StopKind.VIOLATION:
-        return next((signature for signature in result.problems if signature.harm is Harm.DATA), None)
+    if stop.kind in (StopKind.VIOLATION, StopKind.CHECK_CUT_SHORT):
+        wrong_data = next((signature for signature in result.problems if signature.harm is Harm.DATA), None)
+        return wrong_data or _first_of((*STALLS, MAJORITY_STALLS), result)
     if stop.kind not in ANOMALIES_BY_STOP:
         return None
     crash = None if stop.kind is StopKind.DIVERGED else _last_crash_of(stop.lost_nodes, result)

@@ -37,7 +37,7 @@ from seatrial.checkers.problems import (
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replays import account_of_steps
 from seatrial.checkers.replica_equality import ReplicaEquality
-from seatrial.checkers.stops import Stop, StopKind
+from seatrial.checkers.stops import WITHOUT_END, Stop, StopKind
 from seatrial.frames import Waiters
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
@@ -63,6 +63,7 @@ from seatrial.harness.trial.judge.large_values import (
 from seatrial.harness.trial.judge.non_members import with_failed_additions
 from seatrial.harness.trial.judge.outage import describe_outage
 from seatrial.harness.trial.judge.participation import account_of_nodes
+from seatrial.harness.trial.judge.prefixes import for_cut_run
 from seatrial.harness.trial.judge.result import (
     Result,
     defects_of,
@@ -134,7 +135,8 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     evidence, observed = record.evidence, record.observed
     cluster_checkers = (*checks.cluster, *_checkers_of(observed.claims))
     check = partial(check_if_assumed, evidence=evidence)
-    of_history = [check(checker) for checker in checks.history]
+    lacks_end = any(stop.kind in WITHOUT_END for stop in observed.stops)
+    of_history = [check(for_cut_run(checker) if lacks_end else checker) for checker in checks.history]
     of_cluster = [check(checker) for checker in cluster_checkers]
     history_verdicts = [checked.verdict for checked in of_history]
     cluster_verdicts = [record.expected.review(checked.verdict) for checked in of_cluster]

@@ -5,10 +5,10 @@ Invariant: an anomaly counts only if no continuation of the history could remove
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
-from seatrial.checkers.base import Checker
+from seatrial.checkers.base import Checker, Evidence, Verdict
 from seatrial.checkers.custom import is_users
 from seatrial.checkers.eventual import EventualCounter, SetFull
 from seatrial.checkers.gossip import AfterQuiet, Broadcasts
@@ -19,6 +19,20 @@ from seatrial.harness.workloads.key_scope import ScopedChecker
 
 # These take the last reads for the final state, or an element that was never received for a lost one.
 _NEED_THE_END: Final = (AfterQuiet, Broadcasts, Convergence, EventualCounter, Queue, SetFull, WeakRegisters)
+UNFINISHED: Final = "it needs the whole history, and the run did not finish"
+
+
+@dataclass(frozen=True, slots=True)
+class _Omitted:
+    name: str
+
+    def check(self, evidence: Evidence) -> Verdict:
+        return Verdict.skipped(self.name, UNFINISHED)
+
+
+def for_cut_run(checker: Checker) -> Checker:
+    """Return `for_prefix`, or else a checker that checks nothing. The run's stop already rules out VALID."""
+    return for_prefix(checker) or _Omitted(checker.name)
 
 
 def for_prefix(checker: Checker) -> Checker | None:

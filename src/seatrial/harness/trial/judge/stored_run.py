@@ -27,7 +27,7 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge import departures
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
-from seatrial.harness.trial.judge.prefixes import for_prefix
+from seatrial.harness.trial.judge.prefixes import UNFINISHED, for_prefix
 from seatrial.harness.trial.judge.result import Result, signature_of
 from seatrial.harness.trial.judge.run_record import FORMAT, Observations, RunRecord, load_crashes
 from seatrial.harness.trial.judge.seen_damage import operations_in
@@ -38,7 +38,6 @@ from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSa
 from seatrial.inputs import plugins
 
 ALLOW_CODE: Final = "pass --allow-code if you trust this run directory"
-UNFINISHED: Final = "it needs the whole history, and the run did not finish"
 RECORDED: Final = "copied from the stored verdict"
 CONDITIONS: Final = (DoubtKind.CONDITION, DoubtKind.FAULT_WITHOUT_EFFECT)
 

@@ -15,6 +15,7 @@ from typing import Final
 
 from seatrial.assumptions import Check, given_by
 from seatrial.checkers.recovery_audit import AuditRecord
+from seatrial.harness.trial.judge.rounds import ENDED_EARLY
 from seatrial.harness.trial.live.context import (
     Nothing,
     Obstacle,
@@ -190,10 +191,12 @@ class LiveChecks:
             return Nothing.TO_EXAMINE
         if reason := obstacle or self._obstacle_to(row):
             return reason
-        outcome: str | Nothing | None = "the client failed"
-        with self.run.collected.stopping_at_bad_extension():
-            outcome = await row.observe()
-        return outcome or ""
+        collected = self.run.collected
+        with collected.stopping_at_bad_extension():
+            async with collected.cut_short_if_ending(row.check.summary):
+                return await row.observe() or ""
+            return ENDED_EARLY
+        return "the client failed"
 
     def _has_operations(self) -> bool:
         return self.operations.is_needed

@@ -6,10 +6,10 @@ Invariant: only its own methods change it, which `tests/tidy` enforces.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from seatrial.checkers.majority import MajorityRecord
 from seatrial.checkers.operations import OperationsRecord
@@ -28,6 +28,9 @@ from seatrial.inputs.plugins import BadExtension
 
 if TYPE_CHECKING:
     from seatrial.harness.trial.live.crash_watch import CrashWatch
+
+AFTER_HARM_S: Final = 4.0  # for each remaining check of a run that is ending
+KEEP_GOING: Final = "use --keep-going to continue"
 
 
 @dataclass(slots=True, kw_only=True, repr=False)  # asyncio formats the result of its main task, however large.
@@ -52,6 +55,9 @@ class Collected:
     holds_s: float = 0  # for how long threads may still be held once writes stall, which no timeout counts
     active: dict[int, str] = field(default_factory=dict)  # the currently active faults
     stop_faults: asyncio.Event = field(default_factory=asyncio.Event)  # Setting it ends the fault phase.
+    ends_at_harm: bool = False  # whether the run ends as soon as its record proves harm
+    has_violation: bool = False
+    _check_timeout: asyncio.Timeout | None = None  # that of the check in progress
 
     # -- stops
 
@@ -60,6 +66,7 @@ class Collected:
         stop = Stop(kind, text, tuple(self.lost_nodes()))
         if stop not in self.stops:
             self.stops.append(stop)
+        self._limit_check()
 
     def stop(self, kind: StopKind, text: str) -> None:
         """Record that the run is incomplete, and end its fault phase."""
@@ -98,6 +105,44 @@ class Collected:
     def have_replicas_differed(self) -> bool:
         """Whether the replicas have already had their time to converge, and did not."""
         return bool(self.stops_of(StopKind.NOT_CONVERGED, StopKind.DIVERGED))
+
+    # -- the end at proven harm
+
+    def note_violation(self, description: str) -> None:
+        """End the fault phase if it is still in progress, and leave only a little time for each remaining check."""
+        self.has_violation = True
+        if not self.stop_faults.is_set():
+            seconds = self.recorder.now_ns() / 1e9
+            self.stop(StopKind.VIOLATION, f"ended after {seconds:.1f} s with an anomaly ({KEEP_GOING}): {description}")
+        self._limit_check()
+
+    @property
+    def is_ending(self) -> bool:
+        """Whether the run has shown all that it is to show, so that no further wait is worth its time."""
+        has_harm = self.has_violation or bool(self.outage)
+        return (self.ends_at_harm and has_harm) or bool(self.stops_of(StopKind.OUTAGE_CUT_SHORT))
+
+    @asynccontextmanager
+    async def cut_short_if_ending(self, name: str) -> AsyncIterator[None]:
+        """Cancel the check with this name once it has run for `AFTER_HARM_S` in a run that `is_ending`."""
+        timeout = asyncio.timeout(None)
+        try:
+            async with timeout:
+                self._check_timeout = timeout
+                self._limit_check()
+                yield
+        except TimeoutError:
+            if not timeout.expired():
+                raise
+            text = f"the check '{name}' was cut short after an anomaly ({KEEP_GOING})"
+            self.stop(StopKind.CHECK_CUT_SHORT, text)
+        finally:
+            self._check_timeout = None
+
+    def _limit_check(self) -> None:
+        timeout = self._check_timeout
+        if timeout is not None and timeout.when() is None and self.is_ending:
+            timeout.reschedule(asyncio.get_running_loop().time() + AFTER_HARM_S)
 
     # -- planned checks and their outcomes
 
@@ -158,6 +203,7 @@ class Collected:
 
     def note_outage(self, outage: str) -> None:
         self.observed = replace(self._claims, outage=outage)
+        self._limit_check()
 
     def note_audit(self, record: AuditRecord, *, audited: Sequence[str] = ()) -> None:
         """Record the audit's observations so far. `audited` names the workloads whose keys it has overwritten."""

@@ -14,6 +14,7 @@ from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.environments.exact.event_loop import doze
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.run_record import store_crashes
+from seatrial.harness.trial.live.collected import KEEP_GOING
 
 POLL_S = 0.05
 EXACT_POLL_S = 0.25
@@ -23,20 +24,23 @@ IDLE_POLL_S = 2.0
 class CrashWatch:
     """Watches one cluster for unexpected exits. `notify` is called with a description and the log tail of each."""
 
-    def __init__(self, cluster: Cluster, run: RunDirectory, notify: Callable[[str], None]) -> None:
+    def __init__(
+        self, cluster: Cluster, run: RunDirectory, notify: Callable[[str], None], *, ends_at_crash: bool = False
+    ) -> None:
         self.crashes: list[NodeExited] = []
         self.written_off: set[int] = set()  # The nodes that are running but never became ready.
         self._overdue: dict[int, str] = {}
         self._cluster = cluster
         self._run = run
         self._notify = notify
+        self._ends_at_crash = ends_at_crash
         self._seen = 0
 
     async def run(self, give_up: Callable[[str], None]) -> None:
         """Poll for unexpected exits until cancelled.
 
         `give_up` is called once, with the reason, if a node cannot be restarted or the remaining nodes are not a
-        majority.
+        majority. With `ends_at_crash`, any node that crashes and stays down is such a reason.
         """
         while (reason := self._hopeless()) is None:
             await self._pause()
@@ -84,7 +88,7 @@ class CrashWatch:
             return f"{failed[0].who} could not be restarted"
         if nodes - len(last) < majority_of(nodes):
             return f"{len(last)} of {nodes} nodes had crashed"
-        return None
+        return f"{last[0].who} had crashed ({KEEP_GOING})" if last and self._ends_at_crash else None
 
     def _last_exits(self) -> Sequence[NodeExited]:
         """Return the crashes after which the node has not been started again, and will not be."""

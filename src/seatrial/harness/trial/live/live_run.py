@@ -34,6 +34,7 @@ from seatrial.harness.trial.live.large_value import await_other_writes, read_lar
 from seatrial.harness.trial.live.leader_probe import probe_write
 from seatrial.harness.trial.live.round_clients import LiveRoundClients
 from seatrial.harness.trial.live.serving import SILENT_S, drained, require_writes
+from seatrial.harness.trial.live.stall_watch import StallWatch
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.runner import run_one, run_workload
 from seatrial.history import FaultEvent, Op, OpType
@@ -57,6 +58,7 @@ class LiveRun(Observer):
         self.cluster = run.cluster
         self.collected = run.collected
         self.contention = Contention(run.cluster, run.collected, run.timeout, run.stop_at_outage)
+        self._stalls = StallWatch(run)
         self.load: list[asyncio.Future[None]] = []
         self._stops_load = checks.stops_load
         self._do_checks_follow = False  # the current episode
@@ -99,6 +101,7 @@ class LiveRun(Observer):
         """Take the next event of the workloads' history."""
         collected = self.collected
         collected.activity.add(op)
+        self._stalls.on_op(op)
         if op.type is OpType.INVOKE and op.f.startswith(DECLARED_CHANGE):
             self.cluster.cues.emit(Cue(CueKind.OPERATION, op.node, f"was sent {op.f.removeprefix(DECLARED_CHANGE)}"))
         if op.type is OpType.OK and op.f.startswith(DECLARED_CHANGE) and len(self.run.workloads) == 1:
@@ -112,6 +115,7 @@ class LiveRun(Observer):
         collected.note_fault(event)
         self.run.poll.on_fault(event)
         self.contention.on_fault(event)
+        self._stalls.on_fault(event)
         self.checks.operations.on_fault(event)
         if event.type == "heal":
             if self._do_checks_follow and not collected.is_episode_unchecked:

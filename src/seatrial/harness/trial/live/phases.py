@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from seatrial.checkers.operations import OperationsRecord
 from seatrial.checkers.stops import StopKind
@@ -33,7 +33,6 @@ from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.collected import Collected as Collected
 from seatrial.harness.trial.live.context import RunContext
 from seatrial.harness.trial.live.hold_gate import HoldGate
-from seatrial.harness.trial.live.known_outage import end_at_stalled_majority
 from seatrial.harness.trial.live.live_run import LiveRun
 from seatrial.harness.trial.live.loop_watchdog import take_users_method
 from seatrial.harness.trial.live.serving import await_final_recovery
@@ -56,6 +55,7 @@ if TYPE_CHECKING:
     from seatrial.harness.trial.live.probes import Probes
     from seatrial.harness.trial.settings.prepared import Prepared
 
+Record = TypeVar("Record")
 LEADER_TIMEOUT_S = 20.0
 SETUP_TIMEOUT_S = 30.0
 SETTLE_S = 1.0  # the load continues this long after the last heal, so that recovery is visible
@@ -111,6 +111,31 @@ class Sinks:
     answers: Callable[[OperationsRecord], None] | None = None  # Receives the record so far, once it shows a difference.
     are_only_copy: bool = False  # If True, the history and the statuses are not also kept in memory.
 
+    def also_to(
+        self,
+        history: Callable[[Op], None] | None = None,
+        status: Callable[[StatusSample], None] | None = None,
+        faults: Callable[[FaultEvent], None] | None = None,
+    ) -> Sinks:
+        """Return sinks that pass each record to these callbacks too."""
+        return replace(
+            self,
+            history=_both(self.history, history),
+            status=_both(self.status, status),
+            faults=_both(self.faults, faults),
+        )
+
+
+def _both(first: Callable[[Record], None], second: Callable[[Record], None] | None) -> Callable[[Record], None]:
+    if second is None:
+        return first
+
+    def pass_on(record: Record) -> None:
+        first(record)
+        second(record)
+
+    return pass_on
+
 
 @contextmanager
 def files_of(run: RunDirectory) -> Iterator[Sinks]:
@@ -159,8 +184,8 @@ async def carry_out(
     """Run a trial on a started cluster, from the first operation to the last final read, and return its records.
 
     `sinks` receive each record as it is produced, and `audience` receives the progress. `begun` is called at the start
-    with the object that collects the records, so that the caller has them even if the run never finishes. If the
-    awaitable `violation` completes, the faults and the load end early. Raises CannotRecord.
+    with the object that collects the records, so that the caller has them even if the run never finishes. With the
+    awaitable `violation`, which describes the first one, the run ends at any proven harm. Raises CannotRecord.
     """
     trial, workloads, plan = prepared.trial, prepared.workloads, prepared.plan
     async with AsyncExitStack() as stack:
@@ -170,7 +195,12 @@ async def carry_out(
         rng = Rng(trial.seed)
         shape = load_shape_of(trial, plan, prepared.driver.failover_time or 1.0, rng.child("load"))
         collected = Collected(
-            recorder=recorder, statuses=poll.samples, shape=shape, watch=watch, in_files=sinks.are_only_copy
+            recorder=recorder,
+            statuses=poll.samples,
+            shape=shape,
+            watch=watch,
+            in_files=sinks.are_only_copy,
+            ends_at_harm=violation is not None,
         )
         sinks = _with_hold_gate(sinks, trial, cluster, collected)
         begun(collected)
@@ -222,16 +252,7 @@ def _with_hold_gate(sinks: Sinks, trial: Trial, cluster: Cluster, collected: Col
     gate = HoldGate(cluster.machines.allow_holds, convergence_timeout(trial, cluster.driver))
     collected.note_holds(gate.permit_s)
     cluster.before_start = lambda: gate.on_return(collected.recorder.now_ns())
-
-    def history(op: Op) -> None:
-        sinks.history(op)
-        gate.on_op(op)
-
-    def faults(event: FaultEvent) -> None:
-        sinks.faults(event)
-        gate.on_fault(event)
-
-    return replace(sinks, history=history, faults=faults)
+    return sinks.also_to(gate.on_op, faults=gate.on_fault)
 
 
 async def _recover_and_finish(live: LiveRun, probes: Probes | None) -> None:
@@ -279,8 +300,6 @@ async def _nemesis(prepared: Prepared, live: LiveRun, sinks: Sinks) -> None:
     cluster.survival.majority_assumed_by = prepared.majority_assumed_by()
     contending = live.contention.run(prepared.plan, run.workloads, run.endpoints, run.rng.child("volleys"))
     beside_faults = [asyncio.ensure_future(contending)]
-    if run.shortens_outages:
-        beside_faults.append(asyncio.ensure_future(end_at_stalled_majority(run)))
     try:
         with collected.stopping_at_bad_extension():
             await live.checks.operations.prepare_plan(prepared.plan)
@@ -425,12 +444,8 @@ def _extension_s(trial: Trial) -> float:
 
 
 async def _end_early(violation: Awaitable[str], collected: Collected) -> None:
-    found = await violation
-    if found and not collected.stop_faults.is_set():
-        seconds = collected.recorder.now_ns() / 1e9
-        collected.stop(
-            StopKind.VIOLATION, f"ended after {seconds:.1f} s with an anomaly (use --keep-going to continue): {found}"
-        )
+    if found := await violation:
+        collected.note_violation(found)
 
 
 def _note_failures(tasks: Sequence[asyncio.Future[None]], collected: Collected) -> None:

@@ -7,10 +7,10 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.assumptions import how_to_set
-from seatrial.checkers.stops import StopKind
+from seatrial.checkers.stops import WITHOUT_END, StopKind
 from seatrial.harness.trial.judge.recovery import Part
 from seatrial.harness.trial.live.audit import linearizable
-from seatrial.harness.trial.live.context import AFTER_FAILURE_S, Nothing, RunContext, is_cut_short
+from seatrial.harness.trial.live.context import AFTER_FAILURE_S, Nothing, RunContext
 from seatrial.harness.workloads.base import Converging, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.runner import FinalOutcome, run_final
@@ -76,9 +76,9 @@ class Reads:
         run = self._run
         run.announce("final reads")
         self._have_disagreed = False
-        for workload in run.workloads:
+        # Only a linearizable read must be right although the replicas have not had their time to catch up.
+        for workload in linearizable(run.workloads) if run.collected.stops_of(*WITHOUT_END) else run.workloads:
             timeout = min(AFTER_FAILURE_S, run.timeout) if run.collected.stops else run.timeout + extra_s
-            timeout = min(timeout, run.outage_timeout) if is_cut_short(run) else timeout
             with run.collected.stopping_at_bad_extension():
                 await self._read_finally(workload, timeout)
         run.has_waited_for_replicas |= self._have_disagreed

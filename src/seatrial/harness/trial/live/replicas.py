@@ -15,7 +15,7 @@ from seatrial.checkers.stops import StopKind
 from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.trial.live.audit import auditable
-from seatrial.harness.trial.live.context import AFTER_FAILURE_S, RunContext
+from seatrial.harness.trial.live.context import LAST_LOOK_S, RunContext
 from seatrial.harness.trial.live.convergence import Difference, converged, have_unequal_indexes, newest_states
 from seatrial.harness.trial.live.serving import require_writes
 from seatrial.text.wording import node_names
@@ -89,7 +89,7 @@ class Replicas:
     async def record_last_statuses(self) -> None:
         """Record the last statuses. If the replicas do not converge, the checkers will see that these differ."""
         collected = self._run.collected
-        timeout = AFTER_FAILURE_S if collected.stops_of(StopKind.VIOLATION) else self._run.timeout_for_statuses()
+        timeout = LAST_LOOK_S if collected.is_ending else self._run.timeout_for_statuses()
         await self._compare(0 if collected.have_replicas_differed else timeout, requests_follow=False)
 
     async def record_unless_busy(self) -> str | None:

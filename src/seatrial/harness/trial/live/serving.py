@@ -70,7 +70,7 @@ async def await_recovery(run: RunContext, *, between_episodes: bool = False) -> 
     now = asyncio.get_running_loop().time
     began = now()
     try:
-        while not broken(run):
+        while not (broken(run) or run.collected.has_violation):
             missing = run.collected.recovery.missing(only_writes=between_episodes)
             failing = {part: error for part, error in missing.items() if error is not None}
             waited_s = now() - began

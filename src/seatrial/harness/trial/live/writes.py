@@ -168,7 +168,7 @@ async def look_for_outage(run: RunContext) -> None:
     """
     collected = run.collected
     healed_s = run.seconds_since_heal()
-    is_explained = collected.outage or collected.stops_of(StopKind.VIOLATION)
+    is_explained = collected.outage or collected.has_violation
     if is_explained or not (collected.stops and healed_s):
         return
     run.poll.is_recording = False  # The checkers must see the replicas as the faults left them.

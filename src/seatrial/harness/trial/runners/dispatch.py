@@ -38,7 +38,7 @@ def run_in_environment(
     if prepared.trial.runs_in.has_engine:
         from seatrial.harness.trial.runners.exact.run import run_exact
 
-        return run_exact(prepared, run, console)
+        return run_exact(prepared, run, console, keep_going=keep_going)
     return run_trial(prepared, run, console=console, keep_going=keep_going)
 
 

@@ -107,6 +107,7 @@ class Job:
     place: str = ""  # a subdirectory, for a job whose seed another job may have too
     budget_s: float | None = None  # of the search that the job belongs to
     ends_if_slow: bool = False  # whether it is given up if the engine is too slow for the system
+    keeps_going: bool = False  # after proven harm, even without --keep-going
     suspect: RunSummary | None = None  # its failure beside other clusters, because of which it now runs alone
 
 
@@ -331,7 +332,7 @@ def _run_here(root: Path, keep_going: bool, job: Job) -> Finished:
     run = _directory(root, job.seed)
     before_s, began_s, load = own_cpu_s(), time.monotonic(), Load()
     footprint, prepared_s = Footprint(), preparations.spent_s
-    summary = _result_of(job, run, keep_going, footprint)
+    summary = _result_of(job, run, keep_going or job.keeps_going, footprint)
     examination = None if job.examine is None else job.examine(run, summary)
     has_passed = summary.validity == "VALID"
     is_wanted = job.keeps is not None and job.keeps(examination)

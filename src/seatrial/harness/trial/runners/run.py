@@ -29,7 +29,6 @@ from seatrial.harness.environments.local.diagnosis import with_diagnosis
 from seatrial.harness.environments.local.machine_faults import needed_at_start
 from seatrial.harness.environments.registry import of_processes
 from seatrial.harness.faults.clients import CutClients, SlowClients
-from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import PlannedFault, parse_kinds
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
@@ -58,9 +57,8 @@ from seatrial.harness.trial.live.crash_watch import CrashWatch
 from seatrial.harness.trial.live.hang_ups import try_hang_ups
 from seatrial.harness.trial.live.live_record import judge_live, majority_record, with_declarations
 from seatrial.harness.trial.live.log_sizes import sampling_logs
-from seatrial.harness.trial.live.online_check import checked_online
-from seatrial.harness.trial.live.participation import ParticipationWatch
-from seatrial.harness.trial.live.phases import Collected, CouldNotRun, Sinks, carry_out, files_of, prepare
+from seatrial.harness.trial.live.online_check import InlineCheck, checked_online
+from seatrial.harness.trial.live.phases import Collected, CouldNotRun, carry_out, files_of, prepare
 from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.runners.program_files import store_digests
 from seatrial.harness.trial.runners.slow_start import STARTING, announcing_start
@@ -118,10 +116,14 @@ async def on_processes(
         sinks = replace(stack.enter_context(files_of(run)), standstills=standstills.write, are_only_copy=True)
         if endpoints is None:
             return _record_of_early_crash(cluster), cluster
-        # The faults of the checklist usually end long before their deadlines.
-        checking = checked_online(run, 0 if prepared.plan.is_from_checklist else prepared.trial.duration_s)
-        runs_to_end = keep_going or prepared.trial.has_cohort or has_many_writes(prepared.plan)
-        violation = None if runs_to_end else await stack.enter_async_context(checking)
+        trial, violation = prepared.trial, None
+        ends_at_harm = not (keep_going or trial.has_cohort)  # A cohort confirms its damage in later episodes.
+        if ends_at_harm and trial.runs_in.has_engine:
+            check = InlineCheck(prepared.driver, prepared.workloads, trial.nodes)
+            violation, sinks = check.violation, sinks.also_to(check.add, check.add, check.add)
+        elif ends_at_harm:  # The faults of the checklist usually end long before their deadlines.
+            duration_s = 0 if prepared.plan.is_from_checklist else trial.duration_s
+            violation = await stack.enter_async_context(checked_online(run, duration_s))
         sample_logs = await stack.enter_async_context(sampling_logs(run))
         probes = Probes(cluster, prepared.plan)
         under_way = carry_out(
@@ -129,11 +131,11 @@ async def on_processes(
             cluster,
             endpoints,
             clock=RealClock(),
-            sinks=_also_to(probes.participation, sinks),
+            sinks=sinks.also_to(probes.participation.add, probes.participation.stances.add),
             audience=console,
             begun=lambda collected: sample_logs(collected.recorder.now_ns),
             violation=violation,
-            watch=CrashWatch(cluster, run, console.notice),
+            watch=CrashWatch(cluster, run, console.notice, ends_at_crash=ends_at_harm),
             probes=probes,
         )
         collected = await loop_watchdog.watched(under_way)
@@ -142,18 +144,6 @@ async def on_processes(
         running = [node for node in endpoints if node.id in cluster.running()]
         await try_hang_ups(running, prepared.workloads, run, cluster.thread_count)
     return collected, cluster
-
-
-def _also_to(watch: ParticipationWatch, sinks: Sinks) -> Sinks:
-    def history(op: Op) -> None:
-        sinks.history(op)
-        watch.add(op)
-
-    def status(sample: StatusSample) -> None:
-        sinks.status(sample)
-        watch.stances.add(sample)
-
-    return replace(sinks, history=history, status=status)
 
 
 async def _note_participation(probes: Probes, collected: Collected, timeout_s: float) -> None:
@@ -257,7 +247,7 @@ def conclude(
     evidence = _evidence(run, collected, cluster)
     ended_early = bool(collected.stops) and collected.faults_ns < trial.duration_s * 1e9
     # These end the faults, also in a plan of episodes that outlasts the trial's duration by design.
-    ended_early |= bool(collected.stops_of(StopKind.MEMBER_NOT_ADDED, StopKind.OUTAGE_CUT_SHORT))
+    ended_early |= bool(collected.stops_of(StopKind.MEMBER_NOT_ADDED, StopKind.OUTAGE_CUT_SHORT, StopKind.VIOLATION))
     claims = claims_of(trial, ended_early=ended_early, observed=collected.observed)
     timeout_s = convergence_timeout(trial, driver)
     majority = claims.majority or majority_record(driver, evidence, timeout_s, collected.holds_s)

@@ -49,6 +49,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
 
     trial: Trial
     directory: str
+    keeps_going: bool = True  # after proven harm. The harness of an order without this field did.
 
     @classmethod
     def decode(cls, text: str | bytes) -> Order:
@@ -101,7 +102,7 @@ def _carry_out(order: Order, run: RunDirectory) -> InsideResults:
     relay = _Relay(sys.stderr, quiet=True)
     run.spare_client_log.touch()  # The files are copied out, where log.txt may be the user's.
     with client_log_of(run):
-        collected, cluster = cancellation.run(on_processes(prepared, run, relay, keep_going=True), new_event_loop)
+        collected, cluster = cancellation.run(on_processes(prepared, run, relay, order.keeps_going), new_event_loop)
     if collected.crashes:
         store_crashes(run, collected.crashes)
     observed = collected.observed

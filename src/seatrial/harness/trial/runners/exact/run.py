@@ -89,8 +89,17 @@ ARGUMENTS: Final = ("-c", f"{LEAN_START}; import {exact_inside.__name__} as insi
 class ExactRun:
     """One execution of a trial in a new run directory. `recorded` is the execution that it should repeat, if any."""
 
-    def __init__(self, prepared: Prepared, run: RunDirectory, console: Console, *, must_replay: bool = False) -> None:
+    def __init__(
+        self,
+        prepared: Prepared,
+        run: RunDirectory,
+        console: Console,
+        *,
+        must_replay: bool = False,
+        keep_going: bool = False,
+    ) -> None:
         trial = prepared.trial
+        self._keeps_going = keep_going
         source = None if trial.recording is None else Path(trial.recording)
         self.trial = msgspec.structs.replace(trial, recording=None)
         self.run = run
@@ -105,7 +114,9 @@ class ExactRun:
         try:
             recorded = source and Recording.load(source)
             self._started = begin(self._prepared, run)
-            if source and recorded and has_recorded_settings(run.trial, source.with_name(run.trial.name), recorded):
+            if recorded and keep_going and not Order.decode(recorded.launch.order).keeps_going:
+                console.notice("the recorded run did not keep going, so this is a new run and not a replay")
+            elif source and recorded and has_recorded_settings(run.trial, source.with_name(run.trial.name), recorded):
                 self.recorded = recorded
                 self.bundle = self._usable_bundle(source.parent, recorded)
             elif must_replay:
@@ -142,14 +153,16 @@ class ExactRun:
     def _choose_order(self) -> str:
         """Return the recorded order if the user's files are still where it says, because paths affect an execution."""
         trial = msgspec.structs.replace(self.trial, bundle=None).renamed(_absolute)
+        keeps_going = self._keeps_going
         if self.recorded is not None:
             stored = Order.decode(self.recorded.launch.order)
+            keeps_going = stored.keeps_going
             is_there = stored.directory == str(WORK_DIRECTORY) or Path(stored.directory).is_dir()
             if is_there and _users_texts(stored.trial) == _users_texts(trial):
                 return self.recorded.launch.order
         has_relative_paths = trial.system not in systems.BUILT_IN or trial.client or trial.options
-        order = Order(trial=trial, directory=str(Path.cwd() if has_relative_paths else WORK_DIRECTORY))
-        return encode_json(order).decode()
+        directory = str(Path.cwd() if has_relative_paths else WORK_DIRECTORY)
+        return encode_json(Order(trial=trial, directory=directory, keeps_going=keeps_going)).decode()
 
     def execute(self, **changes: Any) -> Execution:
         """Run the trial, with these changes to the engine's settings."""
@@ -321,9 +334,9 @@ def _launcher_of(driver: Driver, encoded: str, recorded: Recording | None) -> La
     )
 
 
-def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[str, Json]:
+def run_exact(prepared: Prepared, run: RunDirectory, console: Console, *, keep_going: bool = False) -> dict[str, Json]:
     """Run or replay the trial, and return the JSON object of verdict.json. Raises CouldNotRun or BadTrial."""
-    exact = ExactRun(prepared, run, console)
+    exact = ExactRun(prepared, run, console, keep_going=keep_going)
     if exact.bundle is not None:
         console.notice("replaying the programs in the bundle; --no-bundle runs this host's instead")
         unset = [f"${name}" for name in exact.bundle.manifest.variables if name not in os.environ]
