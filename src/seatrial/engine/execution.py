@@ -248,6 +248,12 @@ class Execution:
     omits_output: bool = False
 
 
+class StopRequested(KeyboardInterrupt):
+    """An interrupt that receives the report of the `execution` that it has ended, if there was one."""
+
+    execution: Execution | None = None
+
+
 def execute(
     command: Sequence[str], settings: Settings, *, output: Callable[[bytes], object] = len, engine: Path | None = None
 ) -> Execution:
@@ -258,12 +264,20 @@ def execute(
     with tempfile.NamedTemporaryFile(prefix="seatrial-exact-") as report, tempfile.TemporaryFile() as errors:
         process = start_engine(command, settings, engine, report=report, output=subprocess.PIPE, errors=errors)
         try:
-            for line in process.stdout or ():
-                output(line)
-            process.wait()
-        finally:
-            stop_engine(process)
+            _relay_output(process, output)
+        except StopRequested as stop:
+            stop.execution = read_report(process, report, errors)
+            raise
         return read_report(process, report, errors)
+
+
+def _relay_output(process: subprocess.Popen[bytes], output: Callable[[bytes], object]) -> None:
+    try:
+        for line in process.stdout or ():
+            output(line)
+        process.wait()
+    finally:
+        stop_engine(process)
 
 
 def execute_until(

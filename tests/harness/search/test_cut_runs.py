@@ -1,4 +1,4 @@
-"""A failure that the time limit has left unconfirmed prevents VALID."""
+"""A trial that the time limit cuts off fails if it has proven harm. An unconfirmed failure prevents VALID."""
 
 from dataclasses import replace
 
@@ -40,13 +40,13 @@ class RecordingPool(SimulatedPool):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("read", "validity"), [(1, "VALID"), (None, "UNKNOWN")])
-def test_damage_in_the_records_of_a_cut_trial_is_not_discarded(read, validity, tmp_path):
+@pytest.mark.parametrize(("read", "validity"), [(1, "VALID"), (None, "INVALID")])
+def test_a_cut_trial_is_a_failure_if_its_records_prove_harm(read, validity, tmp_path):
     result = search_in(tmp_path / "out", RecordingPool(read), runs=9, limit_s=20)
     assert result.validity == validity
-    assert ["had seen damage" in group.message for group in result.unknown] == [True] * (read is None)
-    assert all("longer --time-limit" in group.remedy for group in result.unknown)
-    assert (tmp_path / "out/seed-2/history.jsonl").exists() is (read is None)
+    assert [finding.seeds for finding in result.findings] == [[2]] * (read is None)
+    assert not result.unknown
+    assert (tmp_path / "out/seed-2/report.html").exists() is (read is None)
 
 
 @pytest.mark.slow
@@ -73,13 +73,14 @@ def accepted_after_kill(root, signature):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("kind", "validity"), [("kill", "VALID"), ("cut", "UNKNOWN")])
+@pytest.mark.parametrize(("kind", "validity"), [("kill", "VALID"), ("cut", "INVALID")])
 def test_an_entry_excuses_the_damage_of_a_cut_trial_only_if_that_had_its_faults(kind, validity, tmp_path):
     findings = accepted_after_kill(tmp_path / "first", Signature("nonlinearizable"))
     pool, plans = RecordingPool(None), [["pause"], ["pause"], [kind]]
     pool.seconds_of = lambda job: 1 if job.place or job.seed != 2 else 1000
     result = search_in(tmp_path / "out", pool, runs=3, limit_s=30, plans=plans, findings=findings)
-    assert result.validity == validity and ("had seen damage" in str(result.unknown)) is (kind == "cut")
+    assert result.validity == validity
+    assert all(job.keeps_going for job in pool.started)
 
 
 @pytest.mark.slow

@@ -69,7 +69,12 @@ class Agenda:
             return [self._worst_finding]
         if self._is_finding_leader:
             return []
-        opening: list[Source] = [self._next_item, self._first_cohort, self._first_trial]
+        opening: list[Source] = [
+            self._next_item,
+            self.known_outages.next_confirmation,
+            self._first_cohort,
+            self._first_trial,
+        ]
         further: list[Source] = [self._cohort_with_replicas, self._item_again, self._item_with_full_wait, self._trial]
         return [self._retry, *opening, self._early_rounds, self._finding, *further]
 

@@ -10,8 +10,6 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from msgspec import structs
-
 from seatrial.checkers.problems import DoubtKind, Signature
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.faults.targets import Target
@@ -22,7 +20,7 @@ from seatrial.harness.search.findings.identity import milder_faults_for
 from seatrial.harness.search.findings.stored_findings import StoredFinding
 from seatrial.harness.search.record.campaign import attempt_of, counts_as_trial, examination_of
 from seatrial.harness.search.state import SearchState
-from seatrial.harness.search.work.purposes import Comparison, Control, Probe
+from seatrial.harness.search.work.purposes import Comparison, Control, Item, Probe
 from seatrial.harness.search.work.tasks import Inquiry, Phase, StandIn, Task
 from seatrial.harness.trial.judge.checking import HOST, PROCESSES
 from seatrial.harness.trial.runners.finished import Finished
@@ -31,9 +29,11 @@ from seatrial.harness.trial.settings.fallback import on_real_processes, without_
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, Steps
 from seatrial.harness.trial.shrinking.milder_faults import TRIES, milder_trials, with_seeds
+from seatrial.harness.trial.shrinking.reproduction import with_full_waits
 from seatrial.harness.trial.shrinking.script import Script, without_kinds
 
 REPORTED_TESTS_MAX: Final = 3  # for each signature that is not accepted
+SHORT_WAIT_S: Final = 4.0  # for an outage, or a few failovers if that is more
 
 FaultsOf = Callable[[Failure, Collection[str], int], frozenset[str]]
 
@@ -81,12 +81,13 @@ class Controls:
 
     def queue_stand_in(self, task: Task, run: Finished) -> Control | None:
         """Return the control whose run takes the place of this one, if one is due."""
-        real = task.latest_stand_in(Control.ON_REAL_PROCESSES)
-        if real and real.further and _has_passed(run.summary):
-            return self._queue(task, real.control, real.doubted, real.further)
+        for control in (Control.ON_REAL_PROCESSES, Control.WITH_FULL_WAIT):
+            earlier = task.latest_stand_in(control)
+            if earlier and earlier.further and _leaves_open(control, run.summary):
+                return self._queue(task, control, earlier.doubted, earlier.further)
         for row in CONTROLS:
             if row.stands_in and (variant := next(row.variants(self, task, run), None)):
-                return self._queue(task, row.control, run.summary, variant.trials)
+                return self._queue(task, row.control, run.summary, variant.trials) if variant.trials else row.control
         return None
 
     def _queue(self, task: Task, control: Control, doubted: RunSummary, trials: Sequence[Trial]) -> Control:
@@ -153,12 +154,15 @@ class Controls:
             yield Variant([task.trial])
 
     def with_full_wait(self, task: Task, run: Finished) -> Iterator[Variant]:
-        """Repeat a run that ended early at an outage, unless that outage is already a finding."""
+        """Repeat a run that ended early at an outage, unless that outage is already a finding.
+
+        The repetition of an item is left to `known_outages`, so that the other items have their first tries before it.
+        """
         if not run.summary.has_stopped_for(StopKind.OUTAGE_CUT_SHORT):
             return
         outages = examination_of(run).unproven_outages
         if not (outages and all(self._findings.known_outage_like(one, task.trial.nodes) for one in outages)):
-            yield Variant([structs.replace(task.trial, outage_wait_s=None)])
+            yield Variant([] if outages and isinstance(task.purpose, Item) else trials_with_full_wait(task.trial))
 
     def without_accepted_faults(self, task: Task, run: Finished) -> Iterator[Variant]:
         """Repeat a run without the faults under which its problems were accepted. If they recur, they are new."""
@@ -213,8 +217,15 @@ def _is_spoiled(run: Finished) -> bool:
     return any(doubt.kind is DoubtKind.HOST or doubt.subject in (HOST, PROCESSES) for doubt in run.summary.doubts)
 
 
-def _has_passed(run: RunSummary) -> bool:
-    return not (run.problems or doubts_of(run))
+def trials_with_full_wait(trial: Trial) -> list[Trial]:
+    """Return the runs that may confirm an outage. In real time, one of them may miss it by chance."""
+    return [with_full_waits(trial)] * (1 if trial.runs_in.is_deterministic else TRIES)
+
+
+def _leaves_open(control: Control, run: RunSummary) -> bool:
+    """Return whether a control's run has passed without showing why the doubted one did not."""
+    was_slow = control is Control.WITH_FULL_WAIT and (run.reached.longest_write_outage_s or 0) >= SHORT_WAIT_S
+    return not (run.problems or doubts_of(run) or was_slow)
 
 
 def _without(faults_of: FaultsOf, task: Task, run: Finished, failures: Sequence[Failure]) -> Iterator[Variant]:

@@ -16,7 +16,6 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search import cut_runs
 from seatrial.harness.search.agenda import Agenda
 from seatrial.harness.search.checklist.opening import planned_items, with_evidence
@@ -190,9 +189,15 @@ class Coordinator:
             place=place + "-probe" if isinstance(purpose, Probe) else place,
             budget_s=self._repeats.budget_s,
             ends_if_slow=may_give_up and trial.runs_in.has_engine and not isinstance(purpose, Retry),
+            keeps_going=self._excuses_anomalies,
             suspect=task.stand_ins[-1].doubted if is_alone else None,
         )
         return with_evidence(job, purpose.name, state.space) if isinstance(purpose, Item) else job
+
+    @property
+    def _excuses_anomalies(self) -> bool:
+        """Whether some anomalies do not count. A trial that ended at one would hide those that do."""
+        return bool(self.campaign.documented) or any(entry.accepted for entry in self.campaign.findings.stored)
 
     def _take(self, job: Job, run: Finished) -> None:
         """Record the result of a run, and pass it to the control or the inquiry that follows from it."""
@@ -227,6 +232,7 @@ class Coordinator:
             agenda.controls.queue_comparisons(task, run)
         if not (is_probe or replaced_by):
             task.answer(attempt, run.cpu_s)
+        if replaced_by in (None, Control.WITH_FULL_WAIT):
             agenda.known_outages.note_end(task, run)
         self._kept_runs.note_run(attempt.directory, seconds)
         self._has_new_explanations |= isinstance(task.purpose, Study)
@@ -242,21 +248,24 @@ class Coordinator:
             raise CannotSearch(f"none of the first trials could be completed{remedy}")
 
     def _end_at_limit(self) -> Ended:
-        """Record each unfinished run that prevents VALID as a trial without a verdict, and delete the others."""
-        cut = [*self._state.running, *self._agenda.controls.stand_ins]
+        """Record each unfinished run that prevents VALID, and delete the others."""
+        cut = [*self._state.running, *self._agenda.controls.stand_ins, *self._agenda.known_outages.unconfirmed[:1]]
         for task in filter(cut_runs.is_trial, cut):
             job = self._jobs.get(task) or self._job_of(task)
-            run = RunDirectory(self._root / job.place / f"seed-{job.seed}")
-            if reason := self._unjudged_failure(task, run) or self._seeming_hang(task):
+            if task in self._jobs and self._record_damage(task, job):
+                continue
+            if reason := cut_runs.unconfirmed_failure(task, self.campaign.findings.stored) or self._seeming_hang(task):
                 self.campaign.add(task.trial, abandoned(job, self._root, reason), task.purpose)
         self._remove_unfinished_runs()
         return Ended(cut=len(cut), cut_repeats=sum(isinstance(task.purpose, Comparison) for task in cut))
 
-    def _unjudged_failure(self, task: Task, run: RunDirectory) -> str:
-        stored = self.campaign.findings.stored
-        if (reason := cut_runs.unconfirmed_failure(task, stored)) or task not in self._jobs:
-            return reason
-        return cut_runs.recorded_damage(task.trial, run, stored, self._limit)
+    def _record_damage(self, task: Task, job: Job) -> bool:
+        """Record a run that was cut off if it has seen damage, and return whether it has."""
+        run = cut_runs.result_if_damaged(job, self._root, self.campaign.findings.stored, self._limit)
+        if run is not None:
+            self.campaign.add(task.trial, run, task.purpose)
+            self._announce(task)
+        return run is not None
 
     def _seeming_hang(self, task: Task) -> str:
         if task not in self._jobs:

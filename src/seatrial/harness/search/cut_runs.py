@@ -1,19 +1,21 @@
-"""Decides which of the runs that `--time-limit` has ended prevent VALID.
+"""Decides which of the runs that were cut off are failures, and which others prevent VALID.
 
-Invariant: damage that such a run has recorded is never discarded.
+Invariant: damage that such a run has recorded is never discarded, and no such run is a pass.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from pathlib import Path
 from typing import Final
+
+from msgspec import structs
 
 from seatrial.checkers.problems import Harm, Problem
 from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.findings.examination import counted_problems
 from seatrial.harness.search.findings.identity import Cause, Fit, explains
 from seatrial.harness.search.findings.stored_findings import StoredFinding
@@ -22,6 +24,9 @@ from seatrial.harness.search.work.tasks import Task
 from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.trial.judge.seen_damage import seen_damage
 from seatrial.harness.trial.judge.stored_run import check_run
+from seatrial.harness.trial.judge.verdict import write
+from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.runners.repeat import Job, abandoned, directory_of, examined
 from seatrial.harness.trial.settings.model import Trial
 
 # A trial that the time limit ends may hang if it has run this long, and this many times as long as any other.
@@ -70,17 +75,33 @@ def seeming_hang(task: Task, seconds: float, longest_s: float) -> str:
     return f"the trial was still running after {seconds:.0f} s, when --time-limit ended it"
 
 
-def recorded_damage(trial: Trial, run: RunDirectory, stored: Sequence[StoredFinding], limit: TimeLimit) -> str:
-    """Describe the damage in an unfinished run's records, or return "". The engine stores none before a run's end."""
+def result_if_damaged(job: Job, root: Path, stored: Sequence[StoredFinding], limit: TimeLimit) -> Finished | None:
+    """Return the result of a run that was cut off, or None if its records show no damage.
+
+    It is a failure if they prove harm that waiting could not undo. A difference that awaits its confirmation leaves the
+    run without a verdict.
+    """
+    run = directory_of(job, root)
     if not (run.trial.exists() and run.history.exists()):
-        return ""
+        return None
     accepted = [signature for entry in stored if entry.accepted for signature in (entry.signature, *entry.also)]
     try:
         with limit.enforced(CHECKING_S):
-            summary = RunSummary.of(check_run(run, allow_code=True))
-            in_answers = seen_damage(run, accepted)
+            verdict = check_run(run, allow_code=True)
+            summary = RunSummary.of(verdict)
+            if harm := [one for one in _new_problems(job.trial, summary, stored) if _is_lasting(one)]:
+                write(run, verdict)
+                return examined(job, root, _ended_by(harm[0], summary))
+            damage = seen_damage(run, accepted)
     except (OutOfTime, OSError, ValueError) as error:
-        return f"--time-limit ended a trial, and its records could not be checked: {error}"
-    new = [one for one in _new_problems(trial, summary, stored) if one.signature.harm is not Harm.OUTAGE]
-    damage = new[0].describe() if new else in_answers
-    return damage and f"--time-limit ended a trial that had seen damage: {damage:.200}"
+        return abandoned(job, root, f"--time-limit ended a trial, and its records could not be checked: {error}")
+    return abandoned(job, root, f"--time-limit ended a trial that had seen damage: {damage:.200}") if damage else None
+
+
+def _is_lasting(problem: Problem) -> bool:
+    return problem.signature.harm is not Harm.OUTAGE
+
+
+def _ended_by(problem: Problem, run: RunSummary) -> RunSummary:
+    """Return the run as if a problem had ended it, so that it does not also count as a trial without a verdict."""
+    return structs.replace(run, doubts=tuple(structs.replace(one, caused_by=problem.signature) for one in run.doubts))

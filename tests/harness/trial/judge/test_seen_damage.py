@@ -8,10 +8,13 @@ from tests.harness.trial.live.carts import Store, counts_loads, trial_of
 
 from seatrial.checkers.answers.log import TwinsEnded
 from seatrial.checkers.problems import Signature
+from seatrial.env import RealClock
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.cut_runs import result_if_damaged
+from seatrial.harness.search.work.time_limit import TimeLimit
 from seatrial.harness.trial.judge.seen_damage import AnswersFile, operations_in, seen_damage
 from seatrial.harness.trial.live.operations_check import OperationsCheck
-from seatrial.harness.trial.runners.repeat import Job, abandoned
+from seatrial.harness.trial.runners.repeat import Job
 from seatrial.history import MalformedRecord
 
 
@@ -67,7 +70,7 @@ def test_a_cohort_that_the_time_limit_has_ended_fails_if_it_had_confirmed_damage
     run.history.touch()
     with suppress(Cut):
         run_until_first_long_wait(store, run, 1000 if is_confirmed else 1.5)
-    summary = abandoned(Job(trial, 1), tmp_path, "it had seen damage").summary
+    summary = result_if_damaged(Job(trial, 1), tmp_path, [], TimeLimit(RealClock())).summary
     assert (summary.validity, run.verdict.exists()) == (validity, is_confirmed)
     assert summary.doubts  # Even if its damage is accepted, it is no pass.
 

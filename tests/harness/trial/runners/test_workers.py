@@ -5,6 +5,9 @@ import tempfile
 import time
 from functools import partial
 
+import pytest
+
+from seatrial.engine.execution import Settings, execute
 from seatrial.harness.trial.runners.workers import Call, Lost, Workers
 from seatrial.text.preparations import preparations
 
@@ -34,6 +37,27 @@ def test_a_preparation_is_announced_at_once_and_a_killed_worker_leaves_no_file(t
     finally:
         workers.close()
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.slow
+def test_the_files_of_a_run_under_the_engine_are_copied_out_when_it_is_cut_off(engine, tmp_path):
+    lines, workers = [], Workers()
+    function = partial(_write_and_wait_for_ever, tmp_path)
+    try:
+        with preparations.noted_by(lines.append):
+            workers.start(
+                Call(key=None, function=function, timeout_s=60, may_change_process=False, has_files_in_engine=True)
+            )
+            while not lines:
+                assert workers.wait(0.01) is None
+    finally:
+        workers.close()
+    assert (tmp_path / "history").read_text() == "harm\n"
+
+
+def _write_and_wait_for_ever(out):
+    script = "echo harm > history; echo written; while :; do /bin/sleep 1; done"
+    execute(["/bin/sh", "-c", script], Settings(seed=1, files_out=out), output=lambda _: preparations.announce("done"))
 
 
 def _prepare_for_ever():

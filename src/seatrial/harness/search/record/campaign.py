@@ -174,6 +174,7 @@ class Campaign:
     _attendance: Attendance = field(default_factory=Attendance)  # in the trials of the usual size
     _unvouched: list[Attempt] = field(default_factory=list)  # the failures after a call that the engine refused
     _new_outages: dict[Signature, Attempt] = field(default_factory=dict)  # the first run that ended early at each
+    _suspecting: dict[str, Ran] = field(default_factory=dict)  # by item: its run that ended early at a new outage
     _set_aside: list[str] = field(default_factory=list)  # Each names a run that failed only beside other clusters.
     _failures_of_items: list[ItemFailure] = field(default_factory=list)
     has_failed_fast: bool = False
@@ -322,12 +323,7 @@ class Campaign:
         if isinstance(ran.purpose, Item) and may_be_unusable and not ran.is_attempt:
             self.checklist.exclude({ran.purpose.name: why_size_is_unusable(ran.summary, ran.trial.nodes)})
         elif isinstance(ran.purpose, Item) and (has_failed_item or not ran.is_attempt):
-            of_item = ItemRun.of(ran.summary, ran.examination, ran.trial.nodes)
-            self.checklist.add(ran.purpose.name, of_item, ran.cpu_s)
-            self.facts.add_failover(of_item.evidence.failover_s)
-            for failure in (*failures, *ran.examination.unproven_outages):
-                cause = Cause.of(failure, ran.trial.nodes)
-                self._failures_of_items.append(ItemFailure(ran.purpose.name, ran.trial, cause, failure in failures))
+            self._add_to_item(ran.purpose.name, ran, ran.cpu_s)
         if not example.faults:
             self.checklist.add_faultless(failure.problem.signature for failure in failures)
         if ran.is_attempt:
@@ -351,6 +347,7 @@ class Campaign:
             self._note_doubts(example, ran, may_be_unusable=may_be_unusable)
             self._count_known_outages(ran)
         self._add_failures(ran)
+        self._add_confirmed_suspicions()
         self._count_failed_starts([nodes for nodes in self._failed_starts if self.facts.checked[nodes]])
 
     def _note_new_outages(self, ran: Ran) -> None:
@@ -360,6 +357,24 @@ class Campaign:
                 self._new_outages.setdefault(outage.problem.signature, _attempt_in(ran))
         if isinstance(ran.purpose, Item) and not ran.examination.failures:  # With failures, it is a run of the item.
             self.checklist.cpu_s[ran.purpose.name] += ran.cpu_s
+            if ran.examination.unproven_outages:
+                self._suspecting[ran.purpose.name] = ran
+
+    def _add_to_item(self, name: str, ran: Ran, cpu_s: float) -> None:
+        self._suspecting.pop(name, None)
+        of_item = ItemRun.of(ran.summary, ran.examination, ran.trial.nodes)
+        self.checklist.add(name, of_item, cpu_s)
+        self.facts.add_failover(of_item.evidence.failover_s)
+        failures = ran.examination.failures
+        for failure in (*failures, *ran.examination.unproven_outages):
+            cause = Cause.of(failure, ran.trial.nodes)
+            self._failures_of_items.append(ItemFailure(name, ran.trial, cause, failure in failures))
+
+    def _add_confirmed_suspicions(self) -> None:
+        """Count each run of an item whose outage another run has since made a finding."""
+        for name, ran in list(self._suspecting.items()):
+            if all(self.findings.known_outage_like(one, ran.trial.nodes) for one in ran.examination.unproven_outages):
+                self._add_to_item(name, ran, 0)
 
     @property
     def _unproven_outages(self) -> dict[Signature, Attempt]:

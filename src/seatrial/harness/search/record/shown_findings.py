@@ -11,6 +11,7 @@ from msgspec import structs
 
 from seatrial.assumptions import how_to_set
 from seatrial.checkers.problems import Harm, Signature
+from seatrial.checkers.stops import StopKind
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
@@ -76,7 +77,8 @@ class FindingDescriptions:
     def _described(self, finding: Finding, related: Sequence[Finding] = (), accepted: str = "") -> ShownFinding:
         """Return a finding with those that the page shows under it."""
         example, failure, signature = finding.example, finding.failure, finding.signature
-        can_debug = example.trial.runs_in.has_engine
+        was_cut_off = example.summary.has_stopped_for(StopKind.RECORDS_MISSING)  # It has no recording.
+        can_debug = example.trial.runs_in.has_engine and not was_cut_off
         may_need_less = not finding.is_minimal and (not finding.is_short or len(failure.kinds) > 1)
         can_shrink = example.summary.is_invalid and may_need_less
         run = RunDirectory(example.directory)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from seatrial.checkers.base import Checker, Evidence, Verdict
+from seatrial.checkers.catch_up import CatchUp
 from seatrial.checkers.custom import is_users
 from seatrial.checkers.eventual import EventualCounter, SetFull
 from seatrial.checkers.gossip import AfterQuiet, Broadcasts
@@ -17,8 +18,8 @@ from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.weak_registers import Convergence, WeakRegisters
 from seatrial.harness.workloads.key_scope import ScopedChecker
 
-# These take the last reads for the final state, or an element that was never received for a lost one.
-_NEED_THE_END: Final = (AfterQuiet, Broadcasts, Convergence, EventualCounter, Queue, SetFull, WeakRegisters)
+# These take the last reads or statuses for the final state, or an element that was never received for a lost one.
+_NEED_THE_END: Final = (AfterQuiet, Broadcasts, CatchUp, Convergence, EventualCounter, Queue, SetFull, WeakRegisters)
 UNFINISHED: Final = "it needs the whole history, and the run did not finish"
 
 

@@ -69,10 +69,13 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
     driver = _driver(trial, allow_code)
     with _code(allow_code):
         checkers = _history_checkers(trial, driver)
-        if observed is None and not run.verdict.exists():
+        is_cut_off = observed is None and not run.verdict.exists()
+        if is_cut_off:
             checkers = [for_prefix(checker) or _Unloaded(checker.name, UNFINISHED) for checker in checkers]
         system = driver if observed is None else observed.statuses
         checks = Checks.of(system, (), checkers, statuses=evidence.statuses, gap_max_s=trial.unavailability_max_s)
+        if is_cut_off:
+            checks = replace(checks, cluster=[checker for checker in checks.cluster if for_prefix(checker)])
         if observed is None:
             result = Result.of(_judge_without_observations(run, trial, evidence, checks, problems), evidence.history)
         else:

@@ -24,7 +24,6 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import asdict, replace
 
-from seatrial.checkers.operations import Operations
 from seatrial.engine.bundle import Bundle
 from seatrial.engine.coverage import Coverage
 from seatrial.env import RealClock
@@ -35,8 +34,7 @@ from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.departures import ENGINE
-from seatrial.harness.trial.judge.stored_run import check_run
-from seatrial.harness.trial.judge.verdict import relocate, write
+from seatrial.harness.trial.judge.verdict import relocate
 from seatrial.harness.trial.live.phases import EngineFailed
 from seatrial.harness.trial.runners.capacity import Load
 from seatrial.harness.trial.runners.coverage_command import require_coverage, write_lcov
@@ -273,29 +271,24 @@ class Runner:
             self._workers.abandon()
 
 
+def directory_of(job: Job, root: Path) -> RunDirectory:
+    return _directory(root / job.place, job.seed)
+
+
 def abandoned(job: Job, root: Path, reason: str) -> Finished:
-    """Return the result of a job that `--time-limit` has ended. Its directory has at least its trial."""
-    run = _directory(root / job.place, job.seed)
+    """Return the result of a job that was cut off without a verdict. Its directory has at least its trial."""
+    run = directory_of(job, root)
     if not run.trial.exists():
         run.root.mkdir(parents=True, exist_ok=True)
         job.trial.keep(run.root)
-    finished = _confirmed_damage(job, run) or Finished(RunSummary.not_run(reason, TIME_LIMIT), lost=Lost(reason))
+    finished = Finished(RunSummary.not_run(reason, TIME_LIMIT), lost=Lost(reason))
     return _at_home(job.trial, job.seed, root / job.place, finished, {})
 
 
-def _confirmed_damage(job: Job, run: RunDirectory) -> Finished | None:
-    """Store and return the verdict of an unfinished cohort, if its twins had already confirmed some damage."""
-    if not (job.trial.has_cohort and run.history.exists()):
-        return None
-    try:
-        verdict = check_run(run, allow_code=True)
-    except (OSError, ValueError):  # The job's reason already says that its records could not be checked.
-        return None
-    summary = RunSummary.of(verdict)
-    if not any(one.checker == Operations.name and one.validity == "INVALID" for one in summary.checkers):
-        return None
-    write(run, verdict)
-    return Finished(summary, examination=None if job.examine is None else job.examine(run, summary))
+def examined(job: Job, root: Path, summary: RunSummary) -> Finished:
+    """Return the result of a job that was cut off, and whose records have this verdict."""
+    examination = None if job.examine is None else job.examine(directory_of(job, root), summary)
+    return _at_home(job.trial, job.seed, root / job.place, Finished(summary, examination=examination), {})
 
 
 def run_jobs(jobs: Iterable[Job], repeats: Repeats, root: Path) -> Iterator[tuple[Job, Finished]]:
@@ -310,6 +303,7 @@ def _call_of(job: Job, function: Callable[[], Finished]) -> Call[Finished]:
         function=function,
         timeout_s=job.trial.duration_s + OVERTIME_S,
         may_change_process=not job.trial.runs_in.has_engine,  # Otherwise the clients run in a process of their own.
+        has_files_in_engine=job.trial.runs_in.has_engine,
     )
 
 

@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection, Pipe, wait
 from typing import IO, Any, Final, Generic, NoReturn, TypeVar
 
+from seatrial.engine.execution import StopRequested
 from seatrial.engine.template import templates
 from seatrial.harness.environments.local.temp_dirs import TemporaryWorkspace, sweep
 from seatrial.harness.trial.runners.process_pool import init_worker
@@ -31,6 +32,7 @@ Result = TypeVar("Result")
 _Answer = tuple[Any, Exception | None]
 REPORT_EVERY_S: Final = 10.0
 EXIT_TIMEOUT_S: Final = 10.0
+COPYING_S: Final = 3.0
 OUTPUT_BYTES_KEPT: Final = 2000
 
 
@@ -41,6 +43,7 @@ class Call(Generic[Result]):
     Attributes:
         key: Identifies the call to the caller. It is not sent.
         may_change_process: Whether the worker must be replaced afterwards.
+        has_files_in_engine: Whether the worker gets a moment to copy them out before it is killed.
         report: Receives the last line that the worker has printed, at intervals.
     """
 
@@ -48,6 +51,7 @@ class Call(Generic[Result]):
     function: Callable[[], Result]
     timeout_s: float
     may_change_process: bool
+    has_files_in_engine: bool = False
     report: Callable[[str], None] | None = None
 
 
@@ -117,6 +121,10 @@ class _Worker:
         if self.call.report is not None and lines:
             self.call.report(lines[-1])
 
+    def request_stop(self) -> None:
+        """Raise `StopRequested` in the call."""
+        os.kill(self._pid, signal.SIGTERM)
+
     def stop(self) -> None:
         """Let an idle worker stop its own children, so that their CPU time is counted."""
         try:
@@ -157,8 +165,8 @@ class Workers:
 
     def abandon(self) -> None:
         """End the calls that are in progress."""
-        while self._busy:
-            self._busy.pop().kill()
+        busy, self._busy = self._busy, []
+        _cut_off(busy)
 
     def start(self, call: Call[Any]) -> None:
         # A fork is cheap, whereas an idle worker has a template of the engine, which would end with it.
@@ -188,7 +196,7 @@ class Workers:
 
     def _result_of(self, worker: _Worker, message: _Answer | EOFError | None) -> Any:
         if message is None:
-            worker.kill()
+            _cut_off([worker])
             return Lost(f"it did not end within {worker.call.timeout_s:g} s")
         if isinstance(message, EOFError):
             printed = worker.printed()
@@ -201,6 +209,20 @@ class Workers:
         if error is not None:
             raise error
         return result
+
+
+def _cut_off(workers: list[_Worker]) -> None:
+    """Kill busy workers. Those with an engine first stop it, so that the run's records reach its directory."""
+    try:
+        copying = [worker for worker in workers if worker.call.has_files_in_engine]
+        for worker in copying:
+            worker.request_stop()
+        deadline = time.monotonic() + COPYING_S
+        for worker in copying:
+            worker.connection.poll(max(0, deadline - time.monotonic()))
+    finally:
+        for worker in workers:
+            worker.kill()
 
 
 def _first_to_end(busy: list[_Worker], until: float) -> _Worker | None:
@@ -232,8 +254,13 @@ def _fork_worker(connection: Connection, output: IO[bytes], scratch: str) -> int
         os._exit(1)
 
 
+def _raise_stop(*_: object) -> NoReturn:
+    raise StopRequested
+
+
 def _serve(connection: Connection, parent: int, scratch: str) -> NoReturn:
     init_worker(parent)
+    signal.signal(signal.SIGTERM, _raise_stop)
     tempfile.tempdir = scratch
     preparations.announce = connection.send
     gc.freeze()  # A collection would copy all pages of the parent.

@@ -29,7 +29,7 @@ from seatrial.checkers.stops import unspecified
 from seatrial.engine import messages
 from seatrial.engine.bundle import Bundle, describe_missing, replay_warning, uncontrolled_instruction
 from seatrial.engine.coverage import Block, Coverage
-from seatrial.engine.execution import SPIN_S, WORK_DIRECTORY, ErrorExit, Execution, Settings
+from seatrial.engine.execution import SPIN_S, WORK_DIRECTORY, ErrorExit, Execution, Settings, StopRequested
 from seatrial.engine.launcher import BundleLauncher, Launcher
 from seatrial.engine.recording import Recording
 from seatrial.engine.stacks import Occasion, Symbols, crashed_frame, waiters_of
@@ -173,7 +173,12 @@ class ExactRun:
             settings = replace(settings, spin_s=spin_s, restless_calls=spin_s * RESTLESS_CALLS_PER_S)
         if self._prepared.ends_if_slow and not isinstance(self.launcher, BundleLauncher):  # Its engine may be older.
             settings = replace(settings, lag_s=LAG_S_MAX, spin_s=LAG_S_MAX)  # The lag is checked only between turns.
-        execution = self.launcher.execute(ARGUMENTS, replace(settings, **changes), self._show)
+        try:
+            execution = self.launcher.execute(ARGUMENTS, replace(settings, **changes), self._show)
+        except StopRequested as stop:
+            if stop.execution and stop.execution.departures.refused:  # That may have caused what the history shows.
+                self.run.history.unlink(missing_ok=True)
+            raise
         settle_client_log(self.run)
         return execution
 
