@@ -1,4 +1,4 @@
-"""The command `seatrial stress`."""
+"""The command `seatrial stress`, and `seatrial merge` for its shards."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ import secrets
 import signal
 import sys
 import tempfile
-from collections.abc import Iterator, Sequence
+import uuid
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -16,26 +17,33 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+from msgspec import structs
 
 from seatrial.cache import cache_directory
 from seatrial.engine.availability import unavailable
 from seatrial.engine.blocks.cache import table_directory
 from seatrial.errors import CannotRunHere
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain, print_error
+from seatrial.findings_file import FINDINGS, encode_file
 from seatrial.harness.trial.settings.output_directory import new_output
 from seatrial.harness.trial.settings.table import BadTrial
 from seatrial.output_files import obstacle_to_output, write_output
+from seatrial.stress.entries import EntriesFile, Entry, joined, read_entries
+from seatrial.stress.merging import merge, sources_to_merge
+from seatrial.stress.present.annotations import annotation_of
 from seatrial.stress.present.junit import format_junit
+from seatrial.stress.present.new_entries import new_entries
 from seatrial.stress.present.runner_output import print_for_tool, status_for_tool
 from seatrial.stress.present.screen import format_summary
-from seatrial.stress.result import StressResult
+from seatrial.stress.result import Part, StressResult
 from seatrial.stress.runs import list_natively, run_for_coverage
 from seatrial.stress.session import Session
 from seatrial.stress.settings import Settings
-from seatrial.stress.storing import Recipe, Store, unstored
-from seatrial.stress.suites import discovery, go_tests
+from seatrial.stress.storing import Recipe, Store, unstored, write_result
+from seatrial.stress.suites import discovery, go_tests, sharding
 from seatrial.stress.suites.model import CannotStress, Invocation
 from seatrial.stress.tracks import ProgramTracks
+from seatrial.text import github
 from seatrial.text.display import Display
 from seatrial.text.preparations import preparations
 from seatrial.text.screen import wants_color
@@ -63,8 +71,10 @@ def settings_with(seed: int | None, jobs: int | None, **others: Any) -> Settings
     return Settings(seed=seed, jobs=jobs or len(os.sched_getaffinity(0)), **others)
 
 
-def stress_command(arguments: Sequence[str], settings: Settings, outputs: Outputs) -> int:
+def stress_command(arguments: Sequence[str], settings: Settings, outputs: Outputs, findings: Path | None = None) -> int:
     """Run the tests, print the result and return the exit status. Raises BadTrial."""
+    given = _read_findings(findings)
+    settings = replace(settings, entries=given.test)
     command = discovery.command_here(arguments)
     outputs = replace(outputs, runner=outputs.runner or discovery.is_for_a_test_tool(command))
     if outputs.runner and discovery.only_lists(command):
@@ -80,14 +90,47 @@ def stress_command(arguments: Sequence[str], settings: Settings, outputs: Output
         store = store_for(discovery.rebuilding(command), settings, scratch)
         settings = replace(settings, keeps_output=outputs.runner)
         result, programs = _stress(command, settings, store, scratch, Display(None if outputs.runner else sys.stderr))
-        if root or result.findings or result.doubted:
+        if root or result.findings or result.doubted or (settings.shard and not outputs.runner):
             try:
                 root = root or stack.enter_context(new_output(None, default_directory(command, outputs.out)))
-                result = store.publish(result, root.absolute() if outputs.runner else root)
+                root = root.absolute() if outputs.runner else root
+                result = store.publish(_with_entries_in(root, result, given, new_entries(programs)), root)
                 _write_page(result)
             except OSError as error:
                 result = unstored(result, error)
     return _print(command, result, programs, outputs)
+
+
+def merge_command(directories: Sequence[Path], outputs: Outputs) -> int:
+    """Combine the results of shards, print the result and return the exit status. Raises BadTrial."""
+    try:
+        sources = sources_to_merge(directories)
+        if outputs.junit is not None:
+            _require_place_for_junit(outputs.junit, outputs.out)
+        with new_output(outputs.out, Path("runs", f"{datetime.now():%Y%m%d-%H%M%S}-stress-merged")) as root:
+            result = write_result(merge(sources, root), root)
+            _write_page(result)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+    print_build_output(result.build_output)
+    _print_result(result, outputs)
+    return _write_reports(result, outputs, EXIT_STATUS[result.validity])
+
+
+def _read_findings(path: Path | None) -> EntriesFile:
+    try:
+        return read_entries(path) if path else EntriesFile()
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+
+
+def _with_entries_in(root: Path, result: StressResult, given: EntriesFile, new: Iterable[Entry]) -> StressResult:
+    """Write the file of findings, unless it would be empty. Raises OSError."""
+    entries = [*given.test, *joined(new)]
+    if not entries:
+        return result
+    (root / FINDINGS).write_text(encode_file(given.finding, entries), encoding="utf-8")
+    return structs.replace(result, findings_file=str(root / FINDINGS))
 
 
 def _require_place_for_junit(file: Path, out: Path | None) -> None:
@@ -161,13 +204,26 @@ def _stress(
             seed=settings.seed,
             build_output=output,
         )
-        return result, ()
+        return _as_part(result, settings, tests=""), ()
+    tests = sharding.digest_of(suite) if settings.shard else ""
+    has_tests = bool(suite.cases)
+    suite = sharding.part_of(suite, settings.shard) if settings.shard else suite
     what = plural(len(suite.cases), "test" if all(case.is_one_test for case in suite.cases) else "program")
     progress.note(f"running {what} with --seed {settings.seed} on {plural(settings.jobs, 'worker')}")
     session = Session(suite, settings, store, progress)
     result = session.run(command.arguments)
     progress.note("")
-    return result, session.programs
+    if has_tests and not suite.cases and not result.ended_early:
+        result = structs.replace(result, reason="this part has no test; use fewer shards")
+    return _as_part(result, settings, tests), session.programs
+
+
+def _as_part(result: StressResult, settings: Settings, tests: str) -> StressResult:
+    if settings.shard is None:
+        return result
+    problem = result.reason if result.ended_early else ""
+    part = Part(shard=settings.shard, seed=settings.seed, tests=tests, problem=problem, id=uuid.uuid4().hex)
+    return structs.replace(result, parts=(part,))
 
 
 def require_engine() -> None:
@@ -197,18 +253,30 @@ def print_json(value: object, reason: str = "") -> None:
 def _print(command: Invocation, result: StressResult, programs: Sequence[ProgramTracks], outputs: Outputs) -> int:
     print_build_output(result.build_output)
     status = status_for_tool(result, programs) if outputs.runner else EXIT_STATUS[result.validity]
-    if outputs.json:
-        print_json(result, result.reason if result.ended_early else "")
-    elif not outputs.runner:
-        print(format_summary(result, verbose=outputs.verbose, in_color=wants_color(sys.stdout)))
+    if outputs.json or not outputs.runner:
+        _print_result(result, outputs)
     else:
         print_for_tool(command, result, programs, status)
         if status or result.validity == "VALID":
             print(format_summary(result, verbose=outputs.verbose, in_color=wants_color(sys.stderr)), file=sys.stderr)
-    if outputs.junit is not None:
-        try:
+    return _write_reports(result, outputs, status)
+
+
+def _print_result(result: StressResult, outputs: Outputs) -> None:
+    if outputs.json:
+        print_json(result, result.reason if result.ended_early else "")
+    else:
+        print(format_summary(result, verbose=outputs.verbose, in_color=wants_color(sys.stdout)))
+
+
+def _write_reports(result: StressResult, outputs: Outputs, status: int) -> int:
+    """Write the JUnit file and report to GitHub. Return the exit status, which is not 0 if that has failed."""
+    try:
+        if outputs.junit is not None:
             write_output(outputs.junit, format_junit(result))
-        except OSError as error:
-            unknown = print_error(explain(error))
-            return status or unknown
+        if github.is_on_github() and not outputs.runner:
+            github.report(format_summary(result), filter(None, map(annotation_of, result.findings)))
+    except OSError as error:
+        unknown = print_error(explain(error))
+        return status or unknown
     return status

@@ -1,7 +1,8 @@
 """Decides what a free worker does next. `Agenda._most_urgent` lists the kinds of work, the most urgent first.
 
-The *first round* is the work that a verdict needs: a schedule of each test, a hold in each concurrent one, and the
-follow-up of each failure. Only the time limit ends it. All further work ends at `Settings.further_work_ends_s`.
+The *first round* is the work that a verdict needs: the retries of stored failures, a schedule of each test, a hold in
+each concurrent one, and the follow-up of each failure. Only the time limit ends it. All further work ends at
+`Settings.further_work_ends_s`.
 
 With `fails_fast`, a failure is followed up at once, and only its own case gets further schedules meanwhile.
 """
@@ -60,7 +61,8 @@ class Agenda:
         self._settings = settings
         self._program_of = {track: program for program in programs for track in program.all_tracks}
         self._tests = [track for program in programs for track in program.tracks if not track.cannot_be_tested]
-        self._unstarted = deque(self._tests)
+        self._retried = [track for track in self._program_of if track.lookout.schedules_due]
+        self._unstarted = deque(track for track in self._tests if not track.lookout.schedules_due)
         self._has_rivals = len(self._tests) > 1
         self._unstarted_wholes = [program for program in programs if program.whole and not settings.sought]
         self._subtests: list[Track] = []
@@ -107,7 +109,8 @@ class Agenda:
     def _most_urgent(self, now_s: float) -> Task | None:
         """Without a time limit the first round will end anyway, so its costly part can wait for the cheap tests."""
         return (
-            self._cheap_part_of_first_round()
+            self._retry()
+            or self._cheap_part_of_first_round()
             or (self._costly_part_of_first_round() if self._has_time_limit else None)
             or self._first_of_whole(now_s, may_be_costly=False)
             or self._further_turn(filter(_lacks_ample_schedules, [*self._tests, *self._subtests]), now_s)
@@ -117,6 +120,11 @@ class Agenda:
             or self._first_of_whole(now_s, may_be_costly=True)
             or self._further_turn([*self._tests, *self._subtests, *self._wholes], now_s)
         )
+
+    def _retry(self) -> Task | None:
+        due = (track for track in self._retried if track.started < track.lookout.schedules_due)
+        track = _next_of(filter(_can_show_more, due))
+        return Scheduled(track.begin()) if track else None
 
     def _cheap_part_of_first_round(self) -> Task | None:
         """A hold can make a cheap test long, so its later schedules have a bound too."""
@@ -186,7 +194,7 @@ class Agenda:
                 continue
             if not may_be_costly and any(track.is_costly for track in program.tracks):
                 continue
-            if now_s + whole_cost_s(program) < self._settings.further_work_ends_s:
+            if program.whole.is_ready and now_s + whole_cost_s(program) < self._settings.further_work_ends_s:
                 self._unstarted_wholes.remove(program)
                 if program.has_neighbours and not self._settings.runs:
                     self._wholes.append(program.whole)
@@ -231,6 +239,7 @@ class Agenda:
 
     def add_subtests(self, subtests: Sequence[Track]) -> None:
         self._subtests += subtests
+        self._retried += [track for track in subtests if track.lookout.schedules_due]
 
     def put_off(self, task: Scheduled) -> None:
         """Take note that a schedule has exceeded its bound."""

@@ -128,6 +128,7 @@ class CaseEvidence:
         lacks_holds: Whether it is concurrent, and no hold has taken place in its schedules.
         ran_no_test: Whether it has reported that it skipped its tests, or that it has none.
         runs_with_neighbours: Whether it skips itself alone, but has run in a schedule of its whole program.
+        always_fails: Whether it has an accepted failure, and nothing has passed in its schedules.
         obstacles: What has kept the case from being tested, apart from the time limit.
     """
 
@@ -136,6 +137,8 @@ class CaseEvidence:
     lacks_holds: bool = False
     ran_no_test: bool = False
     runs_with_neighbours: bool = False
+    has_accepted_failure: bool = False
+    always_fails: bool = False
     obstacles: tuple[Doubt, ...] = ()
     failures: tuple[FailureEvidence, ...] = ()
 

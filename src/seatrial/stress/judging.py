@@ -7,7 +7,7 @@ Invariant: the failure of a subtest that ran alone counts only if it has also oc
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final
@@ -73,6 +73,7 @@ class JudgedCase:
     doubted: FailureEvidence | None = None
     failures: tuple[JudgedFailure, ...] = ()
     needs_neighbours: bool = False
+    always_fails: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,16 +92,22 @@ def judge(program: ProgramEvidence) -> JudgedProgram:
 
 
 def verdict_on(programs: Iterable[JudgedProgram], *, ended_early: bool) -> Validity:
-    states = set()
+    states, has_passed = set(), False
     for program in programs:
         states |= {case.state for case in program.cases}
+        has_passed |= any(case.state is State.ACCEPTED and not case.always_fails for case in program.cases)
         if _has(program.whole_failures, Standing.COUNTS):
             states.add(State.FAILED)
         if _has(program.whole_failures, Standing.DOUBTED):
             states.add(State.UNKNOWN)
+    return verdict_of(states, has_passed=has_passed or State.PASSED in states, ended_early=ended_early)
+
+
+def verdict_of(states: Collection[State], *, has_passed: bool, ended_early: bool) -> Validity:
+    """Return the verdict on cases in these states. `has_passed` says whether any test has passed a schedule."""
     if State.FAILED in states:
         return "INVALID"
-    if ended_early or State.UNKNOWN in states or State.PASSED not in states:
+    if ended_early or State.UNKNOWN in states or not has_passed:
         return "UNKNOWN"
     return "VALID"
 
@@ -226,16 +233,25 @@ def _judge_case(
         doubts.append((Doubt(Cause.NO_SCHEDULE), None))
     has_failed = _has([*alone, *together], Standing.COUNTS)
     stressed = whole if needs_neighbours and whole else case
-    if stressed.lacks_holds and not stressed.ran_no_test and not has_failed:
+    if stressed.lacks_holds and not stressed.ran_no_test and not has_failed and not case.always_fails:
         doubts.append((Doubt(Cause.CANNOT_BE_HELD if stressed.schedules >= HOLD_ATTEMPTS else Cause.NO_HOLD), None))
     if has_failed:
         state = State.FAILED
     elif doubts:
         state = State.UNKNOWN
+    elif case.has_accepted_failure:
+        state = State.ACCEPTED
     else:
         state = State.SKIPPED if case.ran_no_test and not needs_neighbours else State.PASSED
     doubt, doubted = doubts[0] if doubts else (None, None)
-    return JudgedCase(state=state, doubt=doubt, doubted=doubted, failures=alone, needs_neighbours=needs_neighbours)
+    return JudgedCase(
+        state=state,
+        doubt=doubt,
+        doubted=doubted,
+        failures=alone,
+        needs_neighbours=needs_neighbours,
+        always_fails=case.always_fails,
+    )
 
 
 def _needs_neighbours(case: CaseEvidence, alone: Iterable[JudgedFailure]) -> bool:

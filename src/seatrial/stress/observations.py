@@ -52,6 +52,8 @@ def _evidence_of_case(program: ProgramTracks, track: Track) -> CaseEvidence:
         lacks_holds=track.lacks_holds,
         ran_no_test=track.ran_no_test,
         runs_with_neighbours=track.ran_no_test and _has_run(program.whole, track.case.name),
+        has_accepted_failure=bool(program.accepted_in(track)),
+        always_fails=bool(track.lookout.accepted) and not (track.passing or track.first.passed),
         obstacles=tuple(_obstacles_of(track)),
         failures=tuple(evidence_of(Inquiry(program, *suspect)) for suspect in track.all_suspects),
     )
@@ -77,7 +79,7 @@ def _obstacles_of(track: Track) -> Iterator[Doubt]:
     if track.has_unread_output:
         yield Doubt(Cause.OUTPUT_TOO_LONG)
     has_failed = any(suspect.phase is track.main_phase for suspect in track.suspects)
-    has_passed = track.schedules > 0 and not has_failed
+    has_passed = track.schedules > 0 and not has_failed and not track.lookout.accepted
     if has_passed and track.durations.may_hang(track.cut_s, track.cut_wall_s):
         yield Doubt(Cause.MAY_HANG, times_s=(track.cut_s, track.durations.longest_s))
 

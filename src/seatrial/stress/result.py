@@ -10,6 +10,8 @@ from typing import Final, Literal
 
 import msgspec
 
+from seatrial.inputs.shards import Shard
+
 FORMAT: Final = 2
 
 Validity = Literal["VALID", "INVALID", "UNKNOWN"]
@@ -46,8 +48,11 @@ class Phase(StrEnum):
 
 
 class State(StrEnum):
+    """The worst is first."""
+
     FAILED = "failed"
     UNKNOWN = "unknown"
+    ACCEPTED = "accepted"  # It has failed only as an accepted entry of `--findings` describes.
     PASSED = "passed"
     SKIPPED = "skipped"
 
@@ -102,7 +107,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         failed: The number of the drawn `schedules` in which it failed. Shrinking and controls do not count.
         test_file: The file or the module of the test, if its runner lets tests in several have one name.
-        place: The line that has reported the failure, and `source` its text.
+        place: The line that has reported the failure, `source` its text, and `path` the whole path of its file.
         is_after_test: Whether the test itself has passed, and its program has failed afterwards.
         with_neighbours: Whether it has occurred in a whole program whose tests otherwise ran alone.
         doubt: Why Seatrial itself may have caused it, or "" if it counts.
@@ -135,6 +140,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     with_neighbours: bool = False
     test_file: str = ""
     doubt: str = ""
+    path: str = ""
 
     @property
     def delay_ms(self) -> float:
@@ -155,6 +161,8 @@ class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
         needs_neighbours: Whether it can run only with them. Its `schedules` are then those of its program.
         skips_alone: Whether it needs them because it otherwise skips itself, and not because it fails.
         is_costly: Whether its first schedule was put off until the cheap tests had had theirs.
+        accepted: The reason for which a failure was accepted, by the name of its test.
+        always_fails: Whether nothing has passed in it, although its failures are accepted.
         reported_tests: If it has several tests and their runner reports them, the state of each in one schedule.
     """
 
@@ -178,6 +186,12 @@ class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
     subtests: int = 0
     subtest_schedules: int = 0
     reported_tests: dict[str, State] = {}
+    accepted: dict[str, str] = {}
+    always_fails: bool = False
+
+    @property
+    def has_passed(self) -> bool:
+        return self.state in (State.PASSED, State.ACCEPTED) and not self.always_fails
 
 
 class ProgramResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -186,6 +200,31 @@ class ProgramResult(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     group: str
     schedules: int = 0
+
+
+class EntryResult(msgspec.Struct, frozen=True, kw_only=True):
+    """An entry of `--findings`. It has no `schedules` if the command has not run its test."""
+
+    title: str
+    accepted: str = ""
+    failed: int = 0
+    schedules: int = 0
+
+
+class Part(msgspec.Struct, frozen=True, kw_only=True, order=True):
+    """One run of a shard.
+
+    Attributes:
+        tests: A digest of the names of the tests of all shards.
+        problem: Why it has ended early, or "".
+        id: What tells it from another run of the same shard.
+    """
+
+    shard: Shard
+    seed: int
+    tests: str = ""
+    problem: str = ""
+    id: str
 
 
 class StressResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -201,6 +240,8 @@ class StressResult(msgspec.Struct, frozen=True, kw_only=True):
         notes: What has happened besides, and does not change the verdict.
         least_schedules: The least number of schedules of a test that is or may be concurrent, and has not failed.
         sufficient_time_limit_s: An estimate of the time for eight schedules of each test, or 0 if that least is eight.
+        findings_file: The file with the entries of `--findings`, and one for each new finding.
+        parts: The shards that it covers, or none if the tests were not divided.
     """
 
     format: int = FORMAT
@@ -225,6 +266,9 @@ class StressResult(msgspec.Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     least_schedules: int | None = None
     sufficient_time_limit_s: float = 0
+    entries: tuple[EntryResult, ...] = ()
+    findings_file: str = ""
+    parts: tuple[Part, ...] = ()
 
     @property
     def schedules(self) -> int:
@@ -235,6 +279,10 @@ class StressResult(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def failing_tests(self) -> int:
         return len({(finding.group, finding.test) for finding in self.findings})
+
+    @property
+    def is_one_shard(self) -> bool:
+        return len(self.parts) == 1 and self.parts[0].shard.count > 1
 
     def cases_in(self, state: State) -> list[CaseResult]:
         return [case for case in self.cases if case.state is state]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 import resource
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from dataclasses import replace
 from typing import Final
@@ -24,6 +24,7 @@ from seatrial.stress.agenda import Agenda, FollowUp, Scheduled, Task
 from seatrial.stress.controls import Moment, has_due_control, run_controls
 from seatrial.stress.estimates import remaining_s
 from seatrial.stress.follow_up import follow_up
+from seatrial.stress.lookout import Lookout
 from seatrial.stress.observations import judge_tracks, judged_failures, judgement_of
 from seatrial.stress.present.reasons import End
 from seatrial.stress.present.results import result_of
@@ -74,23 +75,27 @@ class Session:
         if program.whole:
             tests = len(program.cases) + program.neighbours
             rules = replace(rules, timeout_s=rules.timeout_s and rules.timeout_s * tests)  # --timeout is for one test.
-            whole = self._track_of(program.whole, rules, max(window, self._settings.jobs))
+            whole = self._track_of(program.whole, rules, max(window, self._settings.jobs), foreign=program.foreign)
         return ProgramTracks(tracks, whole, program.neighbours)
 
-    def _track_of(self, case: Case, rules: Rules, window: int, test: Track | None = None) -> Track:
+    def _track_of(
+        self, case: Case, rules: Rules, window: int, test: Track | None = None, foreign: Collection[str] = ()
+    ) -> Track:
         settings = self._settings
         seed = Rng(settings.seed).child(f"{case.group}/{case.title}").seed >> 12  # JSON keeps 53 bits.
         runner = Runner(case, rules, self._cancel, limit_s=hangs.timeout_of(case, rules))
-        source = self._source_for(settings.planner(seed))
+        lookout = Lookout(case, settings.entries, foreign)
+        source_for = lookout.focus if lookout.retried else self._source_for
         return Track(
             case,
             runner,
-            source,
+            source_for(settings.planner(seed)),
             main_phase=settings.main_phase,
             window=window,
             max_delay_ns=settings.max_delay_ns,
             keeps_sample=settings.keeps_output and not test,
             test=test,
+            lookout=lookout,
         )
 
     def run(self, command: Sequence[str]) -> StressResult:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from seatrial.engine.schedules import Planner
+from seatrial.inputs.shards import Shard
 from seatrial.stress.delays import ThreadPlanner
+from seatrial.stress.entries import Entry
 from seatrial.stress.failures import Failure
 from seatrial.stress.reading import Reading
 from seatrial.stress.result import Phase
@@ -38,6 +41,7 @@ class Settings:
         keeps_output: Whether to keep one run's output for each case.
         sought: If set, only this failure ends a session that `fails_fast`, only the schedules in which its test has
             passed count as `runs`, and no program runs whole for its own sake.
+        entries: Those of `--findings`.
     """
 
     seed: int
@@ -54,6 +58,8 @@ class Settings:
     keeps_coverage: bool = True
     rules: Rules = field(default_factory=Rules)
     sought: Sought | None = None
+    entries: Sequence[Entry] = ()
+    shard: Shard | None = None
 
     def planner(self, seed: int) -> Planner:
         return Planner(seed) if self.delays_loopback else ThreadPlanner(seed)

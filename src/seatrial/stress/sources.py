@@ -8,12 +8,15 @@ from pathlib import Path
 from seatrial.stress.result import Place
 
 
+def path_of(file: str, directory: str) -> str:
+    """Return the whole path of a source file, or "". Rust names it from the workspace, above `directory`."""
+    parents = (Path(directory), *Path(directory).parents) if file else ()
+    return next(filter(linecache.getlines, (str(parent / file) for parent in parents)), "")
+
+
 def lines_of(file: str, directory: str) -> list[str]:
-    """Return the stripped lines of a file, or none. Rust names it from the workspace, above `directory`."""
-    for parent in (Path(directory), *Path(directory).parents) if file else ():
-        if lines := linecache.getlines(str(parent / file)):
-            return [line.strip() for line in lines]
-    return []
+    """Return the stripped lines of a file, or none."""
+    return [line.strip() for line in linecache.getlines(path_of(file, directory))]
 
 
 def source_at(place: Place, directory: str) -> str:

@@ -12,7 +12,7 @@ import itertools
 import json
 import os
 import shutil
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -26,18 +26,18 @@ from seatrial.engine.schedules import Schedule, Where
 from seatrial.engine.stored import RECORD, Record, Stored, keep_variables, kept_variables
 from seatrial.errors import CannotRunHere
 from seatrial.exit_status import explain
-from seatrial.frames import Frame
 from seatrial.inputs.files import read_settings
 from seatrial.stress import hangs
 from seatrial.stress.directories import FINDING, RESULT
 from seatrial.stress.failures import as_failure_of
-from seatrial.stress.go_output import GO_MAIN, started_tests
+from seatrial.stress.go_output import started_tests
 from seatrial.stress.judging import Standing
 from seatrial.stress.reading import plain, qualified, read
 from seatrial.stress.reports import without_events
-from seatrial.stress.result import FORMAT, Finding, Phase, Place, ShownHold, StressResult, StuckThreads
+from seatrial.stress.result import FORMAT, Finding, Phase, Place, ShownHold, StressResult
 from seatrial.stress.runs import Reader, Rules
 from seatrial.stress.sources import source_at
+from seatrial.stress.stuck import place_at, stuck_in
 from seatrial.stress.suites.discovery import command_in
 from seatrial.stress.suites.go_tests import without_result_cache
 from seatrial.stress.suites.model import Invocation
@@ -150,19 +150,28 @@ class Store:
     def publish(self, result: StressResult, root: Path) -> StressResult:
         """Move the stored failures to `root`, write the result there, and return it with the new paths."""
         result = _with_each_failure(result, lambda finding: self._publish(finding, root / str(finding.number)))
-        result = structs.replace(result, directory=str(root))
-        (root / RESULT).write_bytes(encode_json(result) + b"\n")
-        return result
+        return write_result(result, root)
 
     def _publish(self, finding: Finding, directory: Path) -> Finding:
         if not finding.directory:
             return finding
         recipe = self._unpublished[finding.directory]
         shutil.move(finding.directory, directory)
-        moved = structs.replace(finding, directory=str(directory))
-        content = FindingFile(finding=moved, recipe=recipe)
-        (directory / FINDING).write_bytes(encode_json(content) + b"\n")
-        return moved
+        return write_finding(finding, recipe, directory)
+
+
+def write_result(result: StressResult, root: Path) -> StressResult:
+    """Write a result, and return it with its new directory. Raises OSError."""
+    result = structs.replace(result, directory=str(root))
+    (root / RESULT).write_bytes(encode_json(result) + b"\n")
+    return result
+
+
+def write_finding(finding: Finding, recipe: Recipe, directory: Path) -> Finding:
+    """Write the description of a stored failure, and return the finding with its new directory. Raises OSError."""
+    moved = structs.replace(finding, directory=str(directory))
+    (directory / FINDING).write_bytes(encode_json(FindingFile(finding=moved, recipe=recipe)) + b"\n")
+    return moved
 
 
 def unstored(result: StressResult, error: OSError) -> StressResult:
@@ -174,7 +183,7 @@ def unstored(result: StressResult, error: OSError) -> StressResult:
     note = f"it could not be stored: {reason}; choose a directory with --out"
     result = _with_each_failure(result, lambda one: structs.replace(one, directory="", notes=(*one.notes, note)))
     notes = result.notes if result.findings or result.doubted else (note, *result.notes)
-    return structs.replace(result, directory="", notes=notes)
+    return structs.replace(result, directory="", findings_file="", notes=notes)
 
 
 def _with_each_failure(result: StressResult, change: Callable[[Finding], Finding]) -> StressResult:
@@ -193,16 +202,11 @@ def _started_tests(inquiry: Inquiry) -> tuple[str, ...]:
 def _explained(inquiry: Inquiry) -> Kept:
     explanation = Explanation(inquiry.suspect.simplest.run.outcome)
     holds = tuple(_shown(held, inquiry.track.case.invocation.directory) for held in explanation.holds)
-    stuck = tuple(
-        StuckThreads(count=one.count, waits_for=one.waits_for or one.call, frames=_places_of(one.frames))
-        for one in explanation.stuck
-        if not any(frame.file.endswith(GO_MAIN) for frame in one.frames[:1])
-    )
-    return Kept(holds=holds, stuck=stuck)
+    return Kept(holds=holds, stuck=stuck_in(explanation))
 
 
 def _shown(held: HeldAt, directory: str) -> ShownHold:
-    place = _place_of(held.frame) if held.frame else Place()
+    place = place_at(held.frame) if held.frame else Place()
     where = held.hold.place.where
     return ShownHold(
         place=place,
@@ -210,18 +214,9 @@ def _shown(held: HeldAt, directory: str) -> ShownHold:
         is_after_call=where is Where.AFTER_CALL,
         source=source_at(place, directory),
         delay_ms=held.hold.duration_ns / 1e6 if held.hold.is_slow else 0,
-        callers=tuple(_place_of(frame) for frame in held.frames[1:] if frame.line),
+        callers=tuple(place_at(frame) for frame in held.frames[1:] if frame.line),
         is_late_delivery=where is Where.LOOPBACK,
     )
-
-
-def _places_of(frames: Sequence[Frame]) -> tuple[Place, ...]:
-    """Beside frames with source lines, the others are a runtime's."""
-    return tuple(map(_place_of, [frame for frame in frames if frame.line] or frames))
-
-
-def _place_of(frame: Frame) -> Place:
-    return Place(frame.file, int(frame.line or 0), frame.function)
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from seatrial.stress.delays import delayed_schedule
 from seatrial.stress.evidence import CONTROL_SCHEDULES
 from seatrial.stress.failures import Failure, Identity
 from seatrial.stress.hangs import Durations
+from seatrial.stress.lookout import Lookout
 from seatrial.stress.reading import Reading, last_lines
 from seatrial.stress.result import Phase, Rate, ShownHold, StuckThreads
 from seatrial.stress.runs import Run, Runner
@@ -142,10 +143,12 @@ class Track:
         max_delay_ns: int = 0,
         keeps_sample: bool = False,
         test: Track | None = None,
+        lookout: Lookout | None = None,
     ) -> None:
         self.case = case
         self.runner = runner
         self.source = source
+        self.lookout = lookout or Lookout(case)
         self.main_phase = main_phase
         self.test: Track = test or self
         self.subtests: list[Track] = []
@@ -187,7 +190,7 @@ class Track:
     def ran_no_test(self) -> bool:
         """Whether the case has skipped itself. A subtest may also have another name in each run."""
         is_missing = self.is_subtest and self.schedules > 0 and self.case.subtest not in self.first.passes
-        return (self.first.ran == 0 or is_missing) and not self.suspects
+        return (self.first.ran == 0 or is_missing) and not (self.suspects or self.lookout.accepted)
 
     @property
     def cannot_be_tested(self) -> bool:
@@ -265,7 +268,7 @@ class Track:
             self.last_line = "".join(last_lines(run.outcome.output.decode(errors="replace"), 1))
         effort.failed.update({failure.identity for failure in run.reading.failures})
         known = len(self.suspects)
-        for failure in run.reading.failures:
+        for failure in self.lookout.sift(run):
             if self._is_new(failure, run):
                 sighting = Sighting(failure, run)
                 # A follow-up may be reading the old tuple.
@@ -329,6 +332,12 @@ class ProgramTracks:
     @property
     def all_tracks(self) -> list[Track]:
         return [*self.tracks, *([self.whole] if self.whole else [])]
+
+    def accepted_in(self, track: Track) -> dict[str, str]:
+        """Return the reasons of the accepted failures of a case, wherever it has run, by the name of their test."""
+        entries = [entry for one in (track, *track.subtests) for entry in one.lookout.accepted]
+        entries += [one for one in self.whole.lookout.accepted if one.test == track.case.name] if self.whole else []
+        return {entry.test: entry.accepted for entry in entries}
 
     @property
     def has_neighbours(self) -> bool:

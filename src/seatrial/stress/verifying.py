@@ -21,20 +21,18 @@ from typing import Final
 import msgspec
 from msgspec import structs
 
-from seatrial.engine.command import Outcome
-from seatrial.engine.schedules import LOOPBACK, Hold, Planner, Schedule
-from seatrial.frames import Frame
+from seatrial.engine.schedules import LOOPBACK, Planner
 from seatrial.stress import rates
 from seatrial.stress.delays import total_delay_ns
+from seatrial.stress.focus import FOCUSED_SCHEDULES, Focus, todays_frame
 from seatrial.stress.measuring import Measurement, NoStoredProgram, changed_variables
 from seatrial.stress.present.reasons import as_option, listed
 from seatrial.stress.present.wording import describe_delay, describe_hold, describe_rate
 from seatrial.stress.recognizing import Watch
-from seatrial.stress.result import Finding, Need, Rate, ShownHold, StressResult
+from seatrial.stress.result import Finding, Need, Rate, StressResult
 from seatrial.stress.runs import list_natively
 from seatrial.stress.session import Session
 from seatrial.stress.settings import Settings
-from seatrial.stress.sources import lines_with
 from seatrial.stress.storing import Store, StoredFailure
 from seatrial.stress.suites import ctest_tests, go_subtests
 from seatrial.stress.suites.discovery import Kind, kind_of, suite_of
@@ -44,7 +42,6 @@ from seatrial.text.display import Display
 from seatrial.text.preparations import preparations
 from seatrial.text.wording import plural
 
-FOCUSED_SCHEDULES: Final = 30
 PASSES_MAX: Final = 500  # If the stored program passes so often with other variables, it no longer fails.
 MEASURING_SHARE: Final = 0.35  # Today's build needs about twice as many schedules as the stored program.
 SPARE_TIME_FACTOR: Final = 1.5
@@ -81,59 +78,6 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
     measured: Rate = Rate()
     sufficient_budget_s: float = 0
     max_delay_ms: float = 0
-
-
-class Focus:
-    """A source of schedules that begins with `first`, or in which every other one holds at the given places.
-
-    Attributes:
-        held: The number of the schedules that have held at those places.
-    """
-
-    def __init__(
-        self, planner: Planner, *, first: Schedule | None = None, places: Sequence[tuple[Frame | None, Hold]] = ()
-    ) -> None:
-        self._planner = planner
-        self._first = first
-        self._places = places
-        self._is_focused: list[bool] = []
-        self._left = FOCUSED_SCHEDULES
-        self._learned = 0
-        self.held = 0
-
-    @property
-    def is_concurrent(self) -> bool:
-        return self._planner.is_concurrent
-
-    def next(self) -> Schedule:
-        if self._first and not self._is_focused:
-            return self._noted(self._first, is_focused=False)
-        return self._near_places() or self._noted(self._planner.next(), is_focused=False)
-
-    def next_delayed(self, longest_ns: int) -> Schedule | None:
-        if near := self._near_places():
-            return near
-        delayed = self._planner.next_delayed(longest_ns)
-        return delayed and self._noted(delayed, is_focused=False)
-
-    def _near_places(self) -> Schedule | None:
-        if not self._left or len(self._is_focused) % 2 == 0:
-            return None
-        near = [one for frame, hold in self._places if (one := self._planner.near(frame, hold))]
-        if not near:
-            return None
-        self._left -= 1
-        holds = tuple(hold for one in near for hold in one.holds)
-        return self._noted(Schedule(seed=near[0].seed, holds=holds), is_focused=True)
-
-    def _noted(self, schedule: Schedule, *, is_focused: bool) -> Schedule:
-        self._is_focused.append(is_focused)
-        return schedule
-
-    def learn(self, outcome: Outcome) -> None:
-        self.held += self._is_focused[self._learned] and bool(outcome.holds)
-        self._learned += 1
-        self._planner.learn(outcome)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -204,13 +148,14 @@ class Verifier:
         if early := self._answer_of_stored_schedule(first, session, watch):
             return early, first
         baseline = self._baseline(allow_code=allow_code)
-        places = [(_frame_of(shown, case), hold) for shown, hold in zip(finding.holds, schedule.holds, strict=False)]
+        frames = [todays_frame(shown.place, shown.source, case.invocation.directory) for shown in finding.holds]
+        places = list(zip(frames, schedule.holds, strict=False))
         needed = baseline.needed and baseline.needed + (FOCUSED_SCHEDULES if places else 0)
         if needed and not baseline.doubt:
             self._progress.note(f"{finding.test}: {baseline.describe()}, so {needed:,} must pass")
         watch = Watch(finding, self._failure.recipe, case.invocation.directory)
         runs = needed or (rates.SCHEDULES_MIN if baseline.no_longer_fails else rates.schedules_in_all(baseline.rate))
-        result, session = self._stress(program, watch, runs, lambda planner: Focus(planner, places=places))
+        result, session = self._stress(program, watch, runs, lambda planner: Focus(planner, scripts=[places]))
         source = session.programs[0].tracks[0].source
         held = source.held if isinstance(source, Focus) else 0
         verification = self._answer_of_new_schedules(result, watch, baseline, needed, held)
@@ -407,12 +352,3 @@ def _sufficient_budget_s(baseline: Baseline, needed: int, passes: int, wall_s: f
     schedules = needed if baseline.unmeasured else rates.schedules_in_all(baseline.rate) + FOCUSED_SCHEDULES
     schedules = max(schedules, math.ceil(needed / (1 - MEASURING_SHARE)))
     return SPARE_TIME_FACTOR * max(schedules * schedule_s, baseline.wall_s + wall_s)
-
-
-def _frame_of(hold: ShownHold, case: Case) -> Frame | None:
-    """Return today's place of a hold: the nearest line that has its text, or else the line that has its number."""
-    place = hold.place
-    if not place.function and not place.line:
-        return None
-    line = next(iter(lines_with(hold.source, place, case.invocation.directory)), place.line)
-    return Frame(place.function, place.file, str(line or ""))

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 from seatrial.cli.options.system import SystemOptions
 from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse_duration, parse_options
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom
+from seatrial.stress.directories import is_of_stress
 
 if TYPE_CHECKING:
     from seatrial.harness.search.draw.trials import Space
@@ -135,24 +136,30 @@ def _seconds_of(time_limit: str | None) -> float:
 
 
 def merge(
-    directories: Annotated[list[Path] | None, Argument(help="The directories of searches of one system.")],
+    directories: Annotated[list[Path] | None, Argument(help="The directories of searches, or of shards of `stress`.")],
     *,
     out: Annotated[Path | None, Option(help="The directory for the result. Default: a new one under runs/.")] = None,
     junit: Annotated[Path | None, Option(help="Also write the findings to this file as JUnit XML.")] = None,
     verbose: Verbose = False,
     json: Json = False,
 ) -> int:
-    """Combine several searches into one report.
+    """Combine several searches, or the shards of `stress`, into one verdict and report.
 
-    It adds up their trials, and keeps the smallest run of each finding. The exit status is that of a search.
+    It adds up their trials or tests, and keeps one run of each finding. A missing shard is UNKNOWN. The result can be
+    merged again.
 
     Example:
 
     \b
         seatrial merge shard-1 shard-2 --out night
     """
+    if not directories:
+        raise BadTrial("give the directory of at least one search, or of a shard of `stress`")
+    if any(map(is_of_stress, directories)):
+        from seatrial.cli import stress_command
+
+        outputs = stress_command.Outputs(out=out, junit=junit, json=json, verbose=verbose, runner=False)
+        return stress_command.merge_command(directories, outputs)
     from seatrial.cli.search_command import merge_command
 
-    if not directories:
-        raise BadTrial("give the directory of at least one search")
     return merge_command(directories, out=out, json=json, junit_file=junit, verbose=verbose)

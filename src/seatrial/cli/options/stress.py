@@ -9,6 +9,7 @@ from typing import Annotated, Final
 
 from seatrial.harness.trial.settings.table import BadTrial, parse_duration
 from seatrial.inputs.click_commands import Argument, Json, Option
+from seatrial.inputs.shards import Shard
 
 USUAL_S: Final = 60
 MAX_DELAY_S: Final = 0.1  # A container with a CPU quota can be stopped for this long.
@@ -66,6 +67,13 @@ def stress(
             "nextest and CTest.",
         ),
     ] = False,
+    findings: Annotated[
+        Path | None,
+        Option(help="The findings.toml of earlier runs. Its failures are tried first, and can be accepted."),
+    ] = None,
+    shard: Annotated[
+        str | None, Option(help="Run only part I/N of the tests, such as 2/4. `seatrial merge` combines the parts.")
+    ] = None,
     out: Annotated[Path | None, Option(help="The directory for failures. Default: a new one under runs/.")] = None,
     junit: Annotated[Path | None, Option(help="Also write each test's result to this file as JUnit XML.")] = None,
     verbose: Annotated[bool, Option("--verbose", "-v", help="Print every failing test and every stack.")] = False,
@@ -114,8 +122,17 @@ def stress(
         delays_loopback=slow,
         together=together,
         rules=rules,
+        shard=_shard_of(shard),
     )
-    return stress_command(command, settings, Outputs(out=out, junit=junit, json=json, verbose=verbose, runner=runner))
+    outputs = Outputs(out=out, junit=junit, json=json, verbose=verbose, runner=runner)
+    return stress_command(command, settings, outputs, findings)
+
+
+def _shard_of(text: str | None) -> Shard | None:
+    try:
+        return None if text is None else Shard.parse(text)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
 
 
 def _require_pattern(pattern: str | None) -> None:

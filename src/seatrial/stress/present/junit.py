@@ -50,7 +50,9 @@ def _tests_without_findings(case: CaseResult, failing: Sequence[str]) -> dict[st
     states = {}
     for test, state in case.reported_tests.items():
         is_doubted = case.state is State.UNKNOWN or state is State.FAILED
-        if test not in failing:
+        if test in case.accepted and test not in failing and case.state is not State.UNKNOWN:
+            states[test] = State.ACCEPTED
+        elif test not in failing:
             states[test] = State.UNKNOWN if is_doubted else state
     return states if states or failing else {case.name: case.state}
 
@@ -65,6 +67,8 @@ def _add_outcome(element: ElementTree.Element, case: CaseResult, state: State, d
         _add(element, "error", case.reason or "it has no outcome of its own", "\n\n".join(map(_details_of, doubted)))
         if doubted:
             ElementTree.SubElement(element, "system-out").text = _text(doubted[0].output)
+    elif state is State.ACCEPTED:
+        _add(element, "skipped", f"its failure is accepted: {'; '.join(case.accepted.values())}")
     elif state is State.SKIPPED:
         _add(element, "skipped", "the test skipped itself")
     else:

@@ -10,6 +10,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.stress import hangs
+from seatrial.stress.entries import Entry
 from seatrial.stress.estimates import remaining_s
 from seatrial.stress.evidence import Cause, Seen
 from seatrial.stress.judging import JudgedCase, JudgedFailure, verdict_on
@@ -17,9 +18,20 @@ from seatrial.stress.observations import judge_tracks, judged_failures, seen_in
 from seatrial.stress.present.reasons import End, describe_controls, describe_doubt, duration, listed, quoted
 from seatrial.stress.reading import plain
 from seatrial.stress.reports import without_events
-from seatrial.stress.result import CaseResult, Finding, Need, Phase, ProgramResult, Rate, State, StressResult, Symptom
+from seatrial.stress.result import (
+    CaseResult,
+    EntryResult,
+    Finding,
+    Need,
+    Phase,
+    ProgramResult,
+    Rate,
+    State,
+    StressResult,
+    Symptom,
+)
 from seatrial.stress.settings import Settings
-from seatrial.stress.sources import source_at
+from seatrial.stress.sources import path_of, source_at
 from seatrial.stress.suites.model import Suite
 from seatrial.stress.tracks import AMPLE_SCHEDULES, Inquiry, Kept, ProgramTracks, Track
 from seatrial.text.wording import plural
@@ -51,7 +63,7 @@ def result_of(
         notes += _notes_on_whole_programs(programs)
     return StressResult(
         validity=validity,
-        reason=problem or (_why_unknown(cases) if validity == "UNKNOWN" else ""),
+        reason=problem or (why_unknown(cases) if validity == "UNKNOWN" else ""),
         ended_early=bool(problem),
         command=(),
         seed=settings.seed,
@@ -65,10 +77,22 @@ def result_of(
         notes=tuple(notes),
         least_schedules=least,
         sufficient_time_limit_s=sufficient_s,
+        entries=tuple(_result_of_entry(entry, programs) for entry in settings.entries),
         left_out=suite.left_out,
         coverage=tuple(suite.coverage),
         build_output=suite.build_output,
         wall_s=round(wall_s, 2),
+    )
+
+
+def _result_of_entry(entry: Entry, programs: Sequence[ProgramTracks]) -> EntryResult:
+    tracks = [one for program in programs for track in program.all_tracks for one in (track, *track.subtests)]
+    concerned = [track for track in tracks if entry in track.lookout.retried or entry in track.lookout.recurred]
+    return EntryResult(
+        title=entry.title,
+        accepted=entry.accepted,
+        failed=sum(track.lookout.recurred[entry] for track in concerned),
+        schedules=sum(track.schedules for track in concerned if not track.ran_no_test),
     )
 
 
@@ -88,20 +112,22 @@ def _omitted_phases(programs: Sequence[ProgramTracks], tracks: Sequence[Track], 
         yield Phase.TOGETHER
 
 
-def _why_unknown(cases: Sequence[CaseResult]) -> str:
+def why_unknown(cases: Sequence[CaseResult]) -> str:
     if unknown := [case for case in cases if case.state is State.UNKNOWN]:
         return f"{plural(len(unknown), 'test')} had no verdict; {unknown[0].name}: {unknown[0].reason}"
+    if any(case.state is State.ACCEPTED for case in cases):
+        return "no test has passed, because an accepted failure has ended every schedule"
     return "all tests were skipped" if cases else "the command selects no test"
 
 
-def _numbered(failures: Sequence[tuple[Inquiry, JudgedFailure]], end: End) -> Reported:
+def rank_of(finding: Finding) -> tuple[bool, bool, float, bool]:
     """Put the races first, then the failures that always occur, those that need a delay, and the doubted ones."""
+    return bool(finding.doubt), finding.needs is Need.DELAY, finding.delay_ms, finding.needs is Need.NOTHING
 
-    def rank(pair: tuple[Inquiry, Finding]) -> tuple[bool, bool, float, bool]:
-        finding = pair[1]
-        return bool(finding.doubt), finding.needs is Need.DELAY, finding.delay_ms, finding.needs is Need.NOTHING
 
-    ranked = sorted(((inquiry, _finding_of(inquiry, judged, end)) for inquiry, judged in failures), key=rank)
+def _numbered(failures: Sequence[tuple[Inquiry, JudgedFailure]], end: End) -> Reported:
+    reported = [(inquiry, _finding_of(inquiry, judged, end)) for inquiry, judged in failures]
+    ranked = sorted(reported, key=lambda pair: rank_of(pair[1]))
     return [(inquiry, structs.replace(one, number=number)) for number, (inquiry, one) in enumerate(ranked, 1)]
 
 
@@ -155,6 +181,8 @@ def _case_result(program: ProgramTracks, track: Track, judged: JudgedCase, end: 
         needs_neighbours=judged.needs_neighbours,
         skips_alone=skips_alone,
         is_costly=track.is_costly,
+        accepted=program.accepted_in(track),
+        always_fails=judged.always_fails,
         subtests=sum(subtest.schedules > 0 for subtest in track.subtests),
         subtest_schedules=sum(subtest.schedules for subtest in track.subtests),
         reported_tests={} if track.case.is_one_test else _reported_tests(track),
@@ -212,6 +240,7 @@ def _finding_of(inquiry: Inquiry, judged: JudgedFailure, end: End) -> Finding:
         subtest=failure.subtest,
         place=failure.location,
         source=source_at(failure.location, track.case.invocation.directory),
+        path=path_of(failure.location.file, track.case.invocation.directory),
         is_after_test=failure.is_after_test,
         with_neighbours=inquiry.is_of_whole,
         test_file=failure.test_file,

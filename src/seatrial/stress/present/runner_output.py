@@ -64,7 +64,7 @@ def _runs_to_print(program: ProgramTracks, *, with_passing: bool) -> Iterator[Ru
             yield failing[track]
         elif case.state is State.UNKNOWN and track.suspects:
             yield track.suspects[0].simplest.run
-        elif with_passing and track.sample and not case.needs_neighbours:
+        elif with_passing and track.sample and not case.needs_neighbours and case.state is not State.ACCEPTED:
             yield track.sample
     if whole in failing:
         yield failing[whole]

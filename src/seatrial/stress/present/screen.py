@@ -19,6 +19,7 @@ from seatrial.stress.present.wording import (
     describe_comparison,
     describe_need,
     describe_rate,
+    describe_shards,
     describe_stuck,
     describe_subject,
 )
@@ -42,8 +43,8 @@ OMITTED_PHASES: Final = {Phase.DELAYS: "delays (--slow)", Phase.TOGETHER: "holds
 
 def format_summary(result: StressResult, *, verbose: bool = False, in_color: bool = False) -> str:
     """Return the screen with as many failures as fit, or with all details."""
-    end = [*_causes(result, verbose=verbose), *_counts(result, verbose=verbose), *_remarks(result, verbose=verbose)]
-    end += [*next_steps(_steps(result), EXTRAS), _verdict(result)]
+    end = [*_causes(result, verbose=verbose), *_counts(result, verbose=verbose), *_entries(result, verbose=verbose)]
+    end += [*_remarks(result, verbose=verbose), *next_steps(_steps(result), EXTRAS), _verdict(result)]
     if verbose:
         failures = (*result.findings, *result.doubted)
         parts = [part for one in failures for part in (*_story(result, one, verbose=True), GAP)]
@@ -146,6 +147,21 @@ def _counts(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
         yield row("coverage", coverage, keep=1, rank=EXTRAS)
 
 
+def _entries(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
+    """Yield the entries of `--findings`, apart from those that are findings again."""
+    keep = None if verbose else 2
+    accepted = [f"{one.title} ({one.accepted})" for one in result.entries if one.accepted and one.failed]
+    unseen = [one for one in result.entries if not one.failed]
+    titles_by_label = {
+        "accepted": accepted,
+        "not seen": [f"{one.title}, in {plural(one.schedules, 'schedule')}" for one in unseen if one.schedules],
+        "not run": [one.title for one in unseen if not one.schedules and not result.is_one_shard],
+    }
+    for label, titles in titles_by_label.items():
+        if titles:
+            yield row(label, "; ".join(titles), keep=keep, rank=CAUSES)
+
+
 def _describe_passed(passed: Sequence[CaseResult]) -> str:
     least, most = min(case.schedules for case in passed), max(case.schedules for case in passed)
     schedules = plural(most, "schedule") if least == most else f"{least:,} to {most:,} schedules"
@@ -186,6 +202,8 @@ def _steps(result: StressResult) -> list[Step]:
         for action, purpose in (("run", "replay it"), ("debug", "open it in gdb"), ("verify", "check a fix"))
     ]
     file = shlex.quote(str(Path(result.directory, REPORT))) if result.directory else ""
+    if result.findings and result.findings_file:
+        steps.append(Step(shlex.quote(result.findings_file), "for --findings", may_go=True))
     return [*steps, Step(file, "the full result", may_go=True)]
 
 
@@ -195,7 +213,10 @@ def _verdict(result: StressResult) -> Paragraph:
         counts += f" and {unknown:,} unknown"
     max_delay = f"{result.max_delay_ms:g}ms" if result.max_delay_ms else "0"
     effort = f"{plural(result.schedules, 'schedule')}, {result.wall_s:,.0f} s"
-    options = f"--seed {result.seed}, --max-delay {max_delay}"
+    has_one_seed = all(part.seed == result.seed for part in result.parts)
+    options = (f"--seed {result.seed}, " if has_one_seed else "") + f"--max-delay {max_delay}"
     summary = f"{counts} in {effort}, {options}" if result.cases else "no test ran"
+    if shards := describe_shards(result):
+        summary += f"; {shards}"
     # The terminal wraps it, so that the verdict is in the last line of a log.
     return replace(row(result.validity, summary), style=VERDICT_STYLES[result.validity], verbatim=True)

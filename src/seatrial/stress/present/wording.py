@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.inputs.durations import format_ms
-from seatrial.stress.result import Finding, Need, Place, ShownHold, StuckThreads
+from seatrial.stress.result import Finding, Need, Place, ShownHold, StressResult, StuckThreads
 from seatrial.text.wording import plural
 
 HOLDS_NAMED: Final = 4
@@ -126,6 +126,13 @@ def calls_of(threads: StuckThreads) -> list[str]:
 def _describe_call(frame: Place) -> str:
     function = frame.function.rpartition("/")[2] if frame.file.endswith(".go") else frame.function
     return f"{function} ({frame.describe()})" if frame.line and function else frame.describe()
+
+
+def describe_shards(result: StressResult) -> str:
+    """Say which part of the tests a result covers, or return "" if they were not divided."""
+    if result.is_one_shard:
+        return result.parts[0].shard.describe()
+    return f"merged from {plural(len(result.parts), 'shard')}" if len(result.parts) > 1 else ""
 
 
 def command_for(action: str, finding: Finding) -> str:

@@ -78,11 +78,13 @@ class Program:
     Attributes:
         whole: If the cases are single tests, the case that runs them together, as the user's command would.
         neighbours: The number of further tests that `whole` runs, besides the cases.
+        foreign: The names of those that another shard runs, which also reports their failures.
     """
 
     cases: Sequence[Case]
     whole: Case | None = None
     neighbours: int = 0
+    foreign: frozenset[str] = frozenset()
 
 
 @dataclass(slots=True, kw_only=True)
