@@ -15,7 +15,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from seatrial.stress.suites import cargo_tests, ctest_tests, go_tests
+from seatrial.stress.suites import cargo_tests, ctest_tests, go_tests, java_builds, java_tests
 from seatrial.stress.suites.capture import original_environment
 from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Program, Suite
 from seatrial.text.display import Display
@@ -30,6 +30,7 @@ class Kind(Enum):
     CARGO_TEST = auto()
     NEXTEST = auto()
     CTEST = auto()
+    JAVA_BUILD = auto()  # Maven or Gradle
     GO_PROGRAM = auto()  # Seatrial is the -exec of `go test`.
     CARGO_PROGRAM = auto()  # Seatrial is Cargo's runner.
     OTHER = auto()
@@ -44,6 +45,8 @@ def kind_of(command: Invocation) -> Kind:
         return Kind.NEXTEST
     if ctest_tests.runs_tests(command.arguments):
         return Kind.CTEST
+    if java_builds.runs_tests(command.arguments):
+        return Kind.JAVA_BUILD
     if go_tests.is_started_by_go(command.arguments):
         return Kind.GO_PROGRAM
     is_cargos = cargo_tests.is_started_by_cargo(command) and "NEXTEST" not in command.environment
@@ -112,7 +115,7 @@ def suite_of(
 ) -> Suite:
     """Build the command's programs, and return the tests of those that `wants` accepts. Raises CannotStress."""
     suite, kind = Suite(), kind_of(command)
-    if kind in (Kind.GO_TEST, Kind.CARGO_TEST) or (kind is Kind.NEXTEST and not together):
+    if kind in (Kind.GO_TEST, Kind.CARGO_TEST, Kind.JAVA_BUILD) or (kind is Kind.NEXTEST and not together):
         progress.note("building the tests")
     if kind is Kind.NEXTEST and not together:
         return Suite(programs=cargo_tests.build_for_nextest(command, scratch, progress))
@@ -120,6 +123,8 @@ def suite_of(
         programs = go_tests.build(command, scratch, suite, cover, progress)
     elif kind is Kind.CARGO_TEST:
         programs = cargo_tests.build(command, scratch, suite, progress)
+    elif kind is Kind.JAVA_BUILD:
+        programs = java_builds.build(command, scratch, progress)
     else:
         _require_program(command)
         programs = [_case_of(command, kind)]
@@ -139,6 +144,8 @@ def suite_of(
             go_tests.add_tests(program, suite, list_with)
         elif is_rust:
             cargo_tests.add_tests(program, suite, list_with)
+        elif kind is Kind.JAVA_BUILD:
+            java_tests.add_tests(program, suite, list_with)
         else:
             suite.programs.append(ctest_tests.split(program, list_with))
     return suite

@@ -1,0 +1,92 @@
+"""Compares the tests that Seatrial takes from Maven and Gradle with those that the tools run themselves."""
+
+import os
+import shutil
+import subprocess
+
+import pytest
+from tests.stress import java_projects
+
+from seatrial.stress.reading import read
+from seatrial.stress.runs import list_natively
+from seatrial.stress.suites import discovery, java_builds
+from seatrial.stress.suites.model import CannotStress
+from seatrial.text.display import Display
+
+QUICK = {"MAVEN_OPTS": "-XX:TieredStopAtLevel=1", "GRADLE_OPTS": "-XX:TieredStopAtLevel=1"}
+MAVEN = ["mvn", "test", "-Dmaven.test.failure.ignore"]
+GRADLE = ["gradle", "--no-daemon", "test"]
+
+
+def needs(tool):
+    if not shutil.which(tool):
+        pytest.skip(f"there is no {tool} here")
+
+
+@pytest.mark.parametrize(
+    ("command", "runs_tests"),
+    [
+        ("mvn -q clean test", True),
+        ("./mvnw -pl core verify", True),
+        ("mvn surefire:test", True),
+        ("mvn -P test exec:java", False),
+        ("mvn test-compile", False),
+        ("./gradlew :core:integrationTest --tests Cache", True),
+        ("gradle check", True),
+        ("gradle run -x test", False),
+        ("gradle cleanTest", False),
+        ("make test", False),
+    ],
+)
+def test_only_a_command_that_runs_tests_is_split(command, runs_tests):
+    assert java_builds.runs_tests(command.split()) is runs_tests
+
+
+@pytest.mark.parametrize("command", ["mvn install", "mvn test deploy", "gradle test :core:publishToMavenLocal"])
+def test_a_build_without_its_tests_is_not_published(command, tmp_path):
+    with pytest.raises(CannotStress, match="would publish"):
+        java_builds.build(discovery.command_in(str(tmp_path), command.split(), {}), tmp_path, Display(None))
+
+
+def suite_of(project, arguments):
+    command = discovery.command_in(str(project.root), arguments, os.environ | QUICK)
+    return discovery.suite_of(
+        command, project.root.parent, together=False, list_with=list_natively, progress=Display(None)
+    )
+
+
+def states_of(case):
+    jvm = case.invocation
+    done = subprocess.run(jvm.arguments, cwd=jvm.directory, env=jvm.environment, capture_output=True, timeout=120)
+    reading = read(done.stdout.decode(), done.returncode, jvm.directory)
+    assert all(failure.location.file.endswith("Test.java") for failure in reading.failures), done
+    assert bool(done.returncode) == ("failed" in reading.states.values()), done
+    return dict(reading.states)
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize(
+    ("seed", "command"),
+    [
+        (1, MAVEN),
+        (2, [*MAVEN, "-Dtest=First*#check0+check1,SecondTest,!SecondTest#check5"]),
+        (3, GRADLE),
+        (4, [*GRADLE, "--tests", "FirstTest.check0", "--tests", "*.FirstTest.*1", "--tests", "*.SecondTest"]),
+    ],
+    ids=["maven", "maven-selected", "gradle", "gradle-selected"],
+)
+def test_the_tests_and_outcomes_are_those_of_the_build_tool(project, seed, command):
+    needs(command[0])
+    java_projects.generate(project, seed)
+    suite = suite_of(project, command)
+    subprocess.run(command, cwd=project.root, env=os.environ | QUICK, check=True, timeout=500)
+    expected = java_projects.reported_states(project.root)
+    assert sorted(case.name for case in suite.cases) == sorted(expected)
+    together = {test: state for program in suite.programs for test, state in states_of(program.whole).items()}
+    assert together == expected
+    for case in suite.cases[seed::4]:
+        assert states_of(case) == {case.name: expected[case.name]}
+        assert "hunter22" not in " ".join(case.invocation.arguments)
+        assert "hunter22" in case.invocation.environment.values()
