@@ -6,7 +6,7 @@ import re
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
-_RUNTIME_FILE: Final = re.compile(r"/lib/python[\d.]+/(?!\w+-packages/)|^<frozen |^node:|^/rustc/")
+_RUNTIME_FILE: Final = re.compile(r"/lib/python[\d.]+t?/(?!\w+-packages/)|^<frozen |^node:|^/rustc/")
 _RUNTIME_FUNCTION: Final = re.compile(
     r"(?:javax?|jdk|sun|com\.sun|kotlin|scala|runtime|sync|log|reflect)\.|internal/|panic$|go\.uber\.org/zap"
     r"|<?(?:std|core|alloc)::|.*\.(?:Panic|Fatal)(?:f|ln)?$"

@@ -36,7 +36,7 @@ PART_FLAGS: Final = ("-O2", "-nostdlib", "-fno-stack-protector", "-Wl,--build-id
 SHARED: Final = ("-fPIC", "-shared")
 PARTS: Final = {
     "vdso": (*SHARED, f"-T{SOURCES}/guest/vdso.lds", "-Wl,--hash-style=both,-soname=linux-vdso.so.1"),
-    "preload": SHARED,
+    "preload": (*SHARED, "-fno-builtin", str(SOURCES / "guest" / "python_lines.c")),
     "subreaper": ("-static", "-ffreestanding", "-fno-builtin"),
 }
 NOT_CALLS: Final = {"syscalls", "arch_specific_syscall"}  # The kernel names these two limits like calls.

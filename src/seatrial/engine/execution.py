@@ -15,6 +15,7 @@ from typing import IO, Final, NamedTuple
 from seatrial.engine.build import built
 from seatrial.engine.coverage import Block, Coverage
 from seatrial.engine.departures import Departures
+from seatrial.engine.lines import LineVisits, Unheld
 from seatrial.engine.loops import Loop
 from seatrial.engine.output import OutputFile, kept_position
 from seatrial.engine.stacks import Stack
@@ -240,6 +241,8 @@ class Execution:
     block_visits: list[BlockVisits] = field(default_factory=list)
     call_visits: dict[str, int] = field(default_factory=dict)
     object_visits: list[ObjectVisits] = field(default_factory=list)
+    line_visits: list[LineVisits] = field(default_factory=list)
+    unheld: list[Unheld] = field(default_factory=list)
     contacts: list[Contact] = field(default_factory=list)
     stream_changes: list[int] = field(default_factory=list)
     waiting: dict[int, str] = field(default_factory=dict)
@@ -451,6 +454,10 @@ def _parse_of_command(execution: Execution, kind: str, rest: str) -> None:
     elif kind == "object_visits":
         key, visits, is_shared = map(int, second.split())
         execution.object_visits.append(ObjectVisits(first, key, visits, bool(is_shared)))
+    elif kind == "line_visits":
+        execution.line_visits.append(LineVisits.parse(rest))
+    elif kind == "unheld":
+        execution.unheld.append(Unheld.parse(rest))
     elif kind == "drawn":
         execution.drawn.append(rest)
     elif kind == "held":

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from seatrial.engine.command import Ending, Outcome
-from seatrial.engine.schedules import LOOPBACK, Hold, Where
-from seatrial.engine.stacks import Occasion, Symbols, crashed_frame
+from seatrial.engine.schedules import LOOPBACK, Hold, Where, frames_of_lines
+from seatrial.engine.stacks import Occasion, Stack, Symbols, crashed_frame
 from seatrial.frames import LOCK, Frame
 
 COMMAND_NODE: Final = 1
@@ -77,12 +77,21 @@ class Explanation:
         self._outcome = outcome
         self._stacks = outcome.execution.stacks
         self._symbols = Symbols(self._stacks, outcome.execution.coverage.programs, find_file)
+        self._lines = frames_of_lines(outcome.execution)
 
     @cached_property
     def holds(self) -> list[HeldAt]:
         stacks = [stack for stack in self._stacks if stack.occasion is Occasion.HOLD]
         pairs = zip(self._outcome.holds, stacks, strict=True)
-        return [HeldAt(hold, () if hold.place == LOOPBACK else self._symbols.own_calls(stack)) for hold, stack in pairs]
+        return [HeldAt(hold, self._frames_of(hold, stack)) for hold, stack in pairs]
+
+    def _frames_of(self, hold: Hold, stack: Stack) -> tuple[Frame, ...]:
+        if hold.place == LOOPBACK:
+            return ()
+        calls = self._symbols.own_calls(stack)
+        if line := self._lines.get(hold.place):  # The stack may be missing, or begin in the runtime.
+            return calls[calls.index(line) :] if line in calls else (line,)
+        return calls
 
     @cached_property
     def stuck(self) -> list[Stuck]:

@@ -1,8 +1,9 @@
 """The schedules of a command, and the choice of their holds. `native/holds` carries them out.
 
 Most schedules are ranked: the engine gives each thread a priority, and holds it at each place of the project's own code
-next to a lock, and at each call on an object that the test changes. The others have a few holds that are drawn before
-the run, from all places that earlier runs of the test have reached. Each kind finds races that the other misses.
+next to a lock, at each line that a runtime announces, and at each call on an object that the test changes. The others
+have a few holds that are drawn before the run, from all places that earlier runs of the test have reached. Each kind
+finds races that the other misses.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from seatrial.engine.blocks.sources import Sources
 from seatrial.engine.blocks.traits import Trait
 from seatrial.engine.coverage import ProgramCoverage
 from seatrial.engine.execution import Execution
+from seatrial.engine.lines import LineVisits
 from seatrial.frames import Frame
 
 # After this many ranked schedules, one has listed holds. The second number applies if only calls are ranked.
@@ -48,7 +50,7 @@ SLOW_HOLDS_MAX: Final = 4
 DELAY_SPREAD: Final = 8  # The delays of a schedule are between this fraction of the longest one allowed, and that.
 LOOPBACK_SHARE: Final = 1 / 4  # of the schedules with a delay, if threads can be held too
 GROWTH: Final = 3  # If the engine stopped counting a block's visits, a hold may wait for this many times as many.
-RANKED_BLOCKS: Final = Trait.OWN_CODE | Trait.NEAR_SYNC
+RANKED_BLOCKS: Final = Trait.OWN_CODE | Trait.NEAR_SYNC  # Lines are in this group too.
 CALLS, OBJECTS = "calls", "objects"
 # The share of the listed holds that goes to each kind of place.
 SHARES: Final[dict[Trait | str, int]] = {
@@ -80,17 +82,19 @@ class Where(StrEnum):
     BEFORE_CALL = "before"
     AFTER_CALL = "after"
     LOOPBACK = "loopback"
+    LINE = "line"
 
 
 _WHERES: Final = tuple(Where)
+IN_CODE: Final = frozenset({Where.BLOCK, Where.LINE})
 
 
 class Place(msgspec.Struct, frozen=True):
-    """A basic block, a system call or loopback.
+    """A basic block, a line that a runtime has announced, a system call or loopback.
 
     Attributes:
-        name: The hash of the block's program, or the call's name.
-        offset: That of the block, or the key of the call's file or socket, or 0 for a call on anything.
+        name: The hash of the block's program, the call's name, or "line".
+        offset: That of the block, the key of the line or of the call's file or socket, or 0 for a call on anything.
     """
 
     where: Where
@@ -99,6 +103,15 @@ class Place(msgspec.Struct, frozen=True):
 
 
 LOOPBACK: Final = Place(Where.LOOPBACK, "loopback")
+
+
+def frames_of_lines(execution: Execution) -> dict[Place, Frame]:
+    """Return the source of each line that was a place in a run."""
+    return {_place_of(line): line.frame for line in execution.line_visits}
+
+
+def _place_of(line: LineVisits) -> Place:
+    return Place(Where.LINE, "line", line.key)
 
 
 class Hold(msgspec.Struct, frozen=True):
@@ -229,6 +242,7 @@ class Planner:
         self._candidates: dict[Place, _Candidate] = {}
         self._tries: Counter[Place] = Counter()
         self._programs: dict[str, ProgramCoverage] = {}
+        self._lines: dict[Place, Frame] = {}
         self._near: dict[Frame, dict[Place, float]] = {}
 
     def learn(self, outcome: Observed) -> None:
@@ -241,12 +255,15 @@ class Planner:
         self.is_concurrent |= execution.is_concurrent
         for hold in outcome.released:  # To notice polling is costly, so it must not recur.
             self._may_rank &= not hold.rank
-            if hold.place.where is Where.BLOCK:
+            if hold.place.where in IN_CODE:
                 self._avoided.add(hold.place)
                 self._candidates.pop(hold.place, None)
         for block, traits, visits, may_have_more in execution.block_visits:
             group = Trait(traits) & (Trait.PYTHON_LOCK | RANKED_BLOCKS)
             self._add(Place(Where.BLOCK, *block), _Candidate(group, 1, visits, may_have_more))
+        self._lines |= frames_of_lines(execution)
+        for line in execution.line_visits:
+            self._add(_place_of(line), _Candidate(RANKED_BLOCKS, 1, line.visits))
         for call, visits in execution.call_visits.items():
             for where in (Where.BEFORE_CALL, Where.AFTER_CALL) if call in CALL_WEIGHTS else ():
                 self._add(Place(where, call), _Candidate(CALLS, CALL_WEIGHTS[call], visits))
@@ -271,7 +288,7 @@ class Planner:
 
     def next(self) -> Schedule:
         """Return a new schedule that varies the order. Unless the first one has ranked holds, no other is ranked."""
-        has_ranked_blocks = Where.BLOCK in self._ranked_kinds
+        has_ranked_blocks = bool(IN_CODE & self._ranked_kinds)
         in_a_row = RANKED_IN_A_ROW if has_ranked_blocks else RANKED_IN_A_ROW_AT_CALLS
         if self._count and not (self._may_rank and self._ranked_kinds and self._ranked_in_a_row < in_a_row):
             self._ranked_in_a_row = 0
@@ -388,15 +405,15 @@ class Planner:
         """
         if hold.place == LOOPBACK:
             return Schedule(self._seed(), (hold,)) if self._messages else None
-        if hold.place.where is not Where.BLOCK and hold.place not in self._candidates:  # Its file has another name.
+        if hold.place.where not in IN_CODE and hold.place not in self._candidates:  # Its file has another name.
             hold = msgspec.structs.replace(hold, place=Place(hold.place.where, hold.place.name))
         known = self._candidates.get(hold.place)
-        if hold.place.where is not Where.BLOCK or (known and known.group == Trait.PYTHON_LOCK):
+        if hold.place.where not in IN_CODE or (known and known.group == Trait.PYTHON_LOCK):
             chances = {hold.place: 1.0} if known else {}
         elif frame is None:
             return None
         else:
-            nearest = self._near.get(frame) or self._near.setdefault(frame, self._blocks_near(frame))
+            nearest = self._near.get(frame) or self._near.setdefault(frame, self._places_near(frame))
             chances = {place: chance for place, chance in nearest.items() if place in self._candidates}
         if not chances:
             return None
@@ -404,8 +421,17 @@ class Planner:
         visit = self._random.choice([hold.visit, drawn.visit])
         return Schedule(self._seed(), (msgspec.structs.replace(hold, place=drawn.place, visit=visit),))
 
-    def _blocks_near(self, frame: Frame) -> dict[Place, float]:
-        distances = {}
+    def _places_near(self, frame: Frame) -> dict[Place, float]:
+        distances = {
+            place: abs(int(other.line or 0) - int(frame.line or 0))
+            for place, other in (self._frames_of_blocks() | self._lines).items()
+            if other.function == frame.function and Path(other.file).name == Path(frame.file).name
+        }
+        nearest = sorted(set(distances.values()))[: 2 * NEAREST_LINES]
+        return {place: 1 / (1 + nearest.index(far)) for place, far in distances.items() if far in nearest}
+
+    def _frames_of_blocks(self) -> dict[Place, Frame]:
+        frames = {}
         for program in self._programs.values():
             offsets = [place.offset for place in self._candidates if place.name == program.hash]
             try:
@@ -413,10 +439,9 @@ class Planner:
             except (OSError, *MALFORMED):
                 continue
             for offset, location in locations.items():
-                if location.function == frame.function and Path(location.file).name == Path(frame.file).name:
-                    distances[Place(Where.BLOCK, program.hash, offset)] = abs(location.line - int(frame.line or 0))
-        nearest = sorted(set(distances.values()))[: 2 * NEAREST_LINES]
-        return {place: 1 / (1 + nearest.index(far)) for place, far in distances.items() if far in nearest}
+                place = Place(Where.BLOCK, program.hash, offset)
+                frames[place] = Frame(location.function, location.file, str(location.line))
+        return frames
 
     def _chances(self) -> dict[Place, float]:
         """Give each group its share, and within a group prefer the places at which few runs have held a thread."""

@@ -31,7 +31,7 @@ WAITS: Final = {
     CHANNEL: re.compile(r"^runtime\.chan(send|recv)|4mpsc|4mpmc"),
 }
 GO_RUNTIME: Final = re.compile(r"runtime\.(goexit|main)|.*\.gowrap\d+$")
-INSTALLED_PYTHON: Final = re.compile(r"/lib(64)?/python[\d.]+/|^<(frozen |shim>)")
+INSTALLED_PYTHON: Final = re.compile(r"/lib(64)?/python[\d.]+t?/|^<(frozen |shim>)")
 GO_SEND: Final = "runtime.chansend"
 
 

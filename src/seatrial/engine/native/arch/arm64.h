@@ -40,7 +40,7 @@ typedef uint32_t Opcode;
 #define VDSO_ADDRESS 0x1f0000000ul
 #define VDSO_SIZE 0x10000ul
 #define VDSO_NAME(name) __kernel_##name
-#define KERNEL_VDSO_ADDRESS (VDSO_ADDRESS + 2 * VDSO_SIZE) /* A signal handler returns through it. */
+#define KERNEL_VDSO_ADDRESS (VDSO_ADDRESS - 2 * VDSO_SIZE) /* A signal handler returns through it. */
 #define SIGNAL_STACK_BYTES 5120
 #define MAP_32BIT 0
 

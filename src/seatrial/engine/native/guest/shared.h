@@ -1,9 +1,10 @@
-/* The page that the engine shares with every traced process, and the clock arithmetic that both sides use. */
+/* The memory that the engine shares with every traced process, and the clock arithmetic that both sides use. */
 #pragma once
 #include "arch/arch.h"
 
 #define SHARED_ADDRESS (VDSO_ADDRESS + VDSO_SIZE)
-#define SHARED_SIZE 4096ul
+#define SHARED_SIZE sizeof(Shared)
+#define LINE_COUNTERS (1 << 17)
 
 #define MICROSECOND 1000ul
 #define MILLISECOND 1000000ul
@@ -22,6 +23,13 @@ typedef struct {
     int64_t drift_ppm, wall_offset;
 } Clock;
 
+/* The visits to one line of a command (guest/lines.h). */
+typedef struct {
+    uint64_t key;
+    uint32_t visits;
+    uint32_t next_stop; /* The number of the next visit that the engine must see. */
+} LineCounter;
+
 typedef struct {
     uint64_t now;         /* Virtual nanoseconds since the start of the run. */
     int64_t budget;       /* The clock reads that are left before the running thread must yield. */
@@ -30,6 +38,10 @@ typedef struct {
     Clock clock;          /* The clock of the running thread's node. */
     uint64_t scratch[64]; /* Arguments of the calls that the engine makes in a thread's name. */
     uint64_t clock_sites; /* Whether the running thread must yield at each read of the wall clock. */
+    bool is_command;
+    bool counts_lines;  /* Whether the running thread's visits to lines count. */
+    int64_t lines_left; /* The number of such visits after which its turn ends. */
+    LineCounter lines[LINE_COUNTERS];
 } Shared;
 
 /* Computation takes no time, so a loop that doubles its work until that takes a microsecond, as in .NET, needs some

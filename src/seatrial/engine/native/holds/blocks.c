@@ -148,12 +148,15 @@ void instrument_image(Thread *t) {
     process->image = NULL;
     process->is_python = false;
     process->python = NULL;
+    process->runtime = NULL;
+    process->is_alone = false;
     if (!process->node || process->is_subreaper || !has_tables()) return;
     char link[64], path[PATH_BYTES] = {0};
     snprintf(link, sizeof link, "/proc/%d/exe", t->tid);
     MUST(readlink(link, path, sizeof path - 1) > 0);
     Program *image = program_at(link, path);
     process->is_python = is_command() && image && !strcmp(image->table->runtime, "Python");
+    if (is_command() && image && *image->table->runtime) expect_runtime(process, image->table->runtime);
     if (!image || is_interpreter(image)) return;
     process->image = image;
     FILE *maps = open_of_process(t->tid, "maps");

@@ -57,12 +57,12 @@ static inline bool runs_go(const Process *process) {
     return process->image && process->image->table->spare_threads == THREADS_OF_GO;
 }
 
-typedef enum { AT_BLOCK, BEFORE_CALL, AFTER_CALL, ON_LOOPBACK } Where;
+typedef enum { AT_BLOCK, BEFORE_CALL, AFTER_CALL, ON_LOOPBACK, AT_LINE } Where;
 
 typedef struct {
     Where where;
-    char name[32]; /* That of the call, or the hash of the program. */
-    u64 offset;    /* That of the block, or the key of the call's object, or 0 for any object. */
+    char name[32]; /* That of the call, the hash of the program, or "line". */
+    u64 offset;    /* That of the block, the key of the line or of the call's object, or 0 for any object. */
 } Place;
 
 typedef struct Hold {
@@ -140,10 +140,14 @@ void cue_call(Thread *t);
 extern Hold *listed_holds;
 extern size_t listed_count;
 bool add_planned_hold(const char *text);
+bool has_sibling(const Thread *t);
 bool counts_visits_of(const Thread *t);
 bool may_await_another(const Thread *t);
 void note_concurrency(void);
 void note_caller(const Thread *t);
+const Hold *choose_hold(const Thread *t, const Place *place, u64 visit, bool is_ranked);
+u64 next_planned_visit(const Place *place, u64 visit);
+void begin_hold_of(Thread *t, const Hold *hold);
 bool hold_at(Thread *t, const Place *place, u64 visit, bool is_ranked);
 void end_hold(Thread *t);
 u64 delay_on_loopback(void);
@@ -166,9 +170,17 @@ bool is_other_subtest_running(void);
 bool hold_at_call(Thread *t, bool has_returned);
 void report_call_visits(void);
 
+/* line_places.c */
+void expect_runtime(Process *process, const char *language);
+void allow_lines(const Thread *t);
+bool is_line_request(const Thread *t);
+bool serve_line_request(Thread *t);
+void report_line_visits(void);
+
 /* ranks.c */
 bool set_ranking(const char *text);
 u64 last_ranked_visit(void);
+u64 next_ranked_visit(u64 visit);
 void note_expired_rank(void);
 bool draw_ranked_hold(const Thread *t, const Place *place, u64 visit, Hold *hold);
 

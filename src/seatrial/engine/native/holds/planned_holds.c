@@ -1,7 +1,8 @@
 /* Holds the threads of a command as its schedule says (schedules.py). The rules:
  *
  * 1. A hold names a place and the number of the visit. A visit counts only if another thread could take advantage of
- *    it. Each kind of place counts its own visits (block_places.c, call_places.c), and passes them to `hold_at`.
+ *    it. Each kind of place counts its own visits (block_places.c, call_places.c, line_places.c), and passes them
+ *    to `choose_hold`.
  * 2. Counting changes nothing. A run is therefore the same with or without the holds that it does not reach, and with
  *    or without a survey, which counts the first visits to every block.
  * 3. A slow hold lasts for its duration, and timers expire meanwhile.
@@ -28,7 +29,7 @@ bool add_planned_hold(const char *text) {
     unsigned where, is_slow;
     int fields = sscanf(text, "%u %31s %lu %lu %lu %u %lu", &where, hold.place.name, &hold.place.offset, &hold.visit,
                         &hold.duration, &is_slow, &hold.rank);
-    if (fields != 7 || where > ON_LOOPBACK) return false;
+    if (fields != 7 || where > AT_LINE) return false;
     hold.place.where = where;
     hold.is_slow = is_slow;
     listed_holds = resize(listed_holds, listed_count + 1, sizeof hold);
@@ -39,6 +40,7 @@ bool add_planned_hold(const char *text) {
 /* A parent that waits for its child, such as a shell, gains nothing if the child is held. */
 static bool could_overtake(const Thread *other, const Thread *t) {
     if (other == t || other->dead || other->retired || other->vfork_child) return false;
+    if (other->process == t->process && t->process->is_alone) return false;
     bool awaits_child = other->in_call && (other->call.number == SYS_wait4 || other->call.number == SYS_waitid);
     return !awaits_child || other->process == t->process;
 }
@@ -46,6 +48,13 @@ static bool could_overtake(const Thread *other, const Thread *t) {
 static bool could_be_overtaken(const Thread *t) {
     EACH_THREAD(other) {
         if (could_overtake(other, t)) return true;
+    }
+    return false;
+}
+
+bool has_sibling(const Thread *t) {
+    EACH_THREAD(other) {
+        if (other->process == t->process && could_overtake(other, t)) return true;
     }
     return false;
 }
@@ -89,13 +98,23 @@ static void announce(const Thread *t, const Hold *hold) {
     if (++begun_count == options.stop_at_hold) inspected = t->tid;
 }
 
+static bool is_at(const Hold *hold, const Place *place) {
+    bool is_alike = hold->place.offset == place->offset && hold->place.where == place->where;
+    return is_alike && !strcmp(hold->place.name, place->name);
+}
+
 static const Hold *find_listed(const Place *place, u64 visit) {
-    for (const Hold *hold = listed_holds; hold < listed_holds + listed_count; hold++) {
-        bool is_alike =
-            hold->visit == visit && hold->place.offset == place->offset && hold->place.where == place->where;
-        if (is_alike && !strcmp(hold->place.name, place->name)) return hold;
-    }
+    for (const Hold *hold = listed_holds; hold < listed_holds + listed_count; hold++)
+        if (hold->visit == visit && is_at(hold, place)) return hold;
     return NULL;
+}
+
+/* Return the first later visit to a ranked place that may get a hold, or NEVER. */
+u64 next_planned_visit(const Place *place, u64 visit) {
+    u64 next = next_ranked_visit(visit);
+    for (const Hold *hold = listed_holds; hold < listed_holds + listed_count; hold++)
+        if (hold->visit > visit && is_at(hold, place)) next = MIN(next, hold->visit);
+    return next;
 }
 
 /* The numbers of the drawn holds follow those of the listed ones. */
@@ -108,18 +127,27 @@ static const Hold *draw_hold(const Thread *t, const Place *place, u64 visit) {
     return memcpy(allocate(sizeof drawn), &drawn, sizeof drawn);
 }
 
-/* Called at each counted visit to a place, of which the first has the number 1. Return whether the thread is held. */
-bool hold_at(Thread *t, const Place *place, u64 visit, bool is_ranked) {
+/* Called at each counted visit to a place, of which the first has the number 1. Report and return its hold, if any. */
+const Hold *choose_hold(const Thread *t, const Place *place, u64 visit, bool is_ranked) {
     const Hold *hold = find_listed(place, visit);
     if (!hold && is_ranked) hold = draw_hold(t, place, visit);
-    if (!hold) return false;
+    if (hold) announce(t, hold);
+    return hold;
+}
+
+void begin_hold_of(Thread *t, const Hold *hold) {
     t->hold = hold;
     t->hold_expiry = NOW + hold->duration;
     delay_thread(t, PLANNED_HOLD, t->hold_expiry);
     arm_pauses();
     allow_hurrying();
-    announce(t, hold);
-    return true;
+}
+
+/* Begin the hold of a visit at once, if it has one. Return whether the thread is held. */
+bool hold_at(Thread *t, const Place *place, u64 visit, bool is_ranked) {
+    const Hold *hold = choose_hold(t, place, visit, is_ranked);
+    if (hold) begin_hold_of(t, hold);
+    return hold;
 }
 
 /* Called when a thread goes on. */
@@ -167,6 +195,7 @@ void stop_at_chosen_hold(void) {
 void report_visits(void) {
     report_block_visits();
     report_call_visits();
+    report_line_visits();
     if (message_count) report("messages %lu", message_count);
     if (is_concurrent) report("concurrent");
 }

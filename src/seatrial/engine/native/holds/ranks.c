@@ -36,6 +36,11 @@ u64 last_ranked_visit(void) {
     return drawn_count < HOLDS_MAX && busy_periods < BUSY_PERIODS_MAX ? ranking.last_visit : 0;
 }
 
+/* Return the first visit after this one at which a task can be held, or NEVER. */
+u64 next_ranked_visit(u64 visit) {
+    return visit < last_ranked_visit() ? MAX(visit + 1, ranking.first_visit) : NEVER;
+}
+
 /* Called when a ranked hold has lasted for its whole duration. Holds that overlap count once. */
 void note_expired_rank(void) {
     if (NOW < busy_until) return;

@@ -161,6 +161,7 @@ static void take_turn(Thread *t) {
     shared->clock_sites = stops_at_clock(node);
     choose_blocks(t);
     wake_dormant_blocks(t);
+    allow_lines(t);
     watch_flow_buffer(t);
     u64 began = NOW;
     resume(t);

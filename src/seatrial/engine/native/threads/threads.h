@@ -44,6 +44,8 @@ typedef struct {
     bool lacks_spin_place;       /* It has computed for long in code without blocks. */
     bool is_python;              /* Only the processes of a command count. */
     const struct Python *python; /* Its interpreter, once a stack has been read. */
+    struct Runtime *runtime;     /* Set if it is a command's interpreter (holds/line_places.c). */
+    bool is_alone;               /* Its runtime has reported that all threads but one are its own. */
     struct Program *image;       /* Its program, if that has breakpoints (holds/blocks.c). */
     const struct Code *code;
     u64 hold_debt_until;
@@ -119,17 +121,18 @@ typedef struct Thread {
     u64 restless_calls; /* The number of its calls since it last waited or moved data. */
     u64 last_file_call; /* A hash of its latest file operation. */
     u64 hold_debt_until;
-    const struct Hold *hold;  /* The planned hold that has ended its latest step, if any. */
-    u64 hold_expiry;          /* The time at which that hold runs out, unless it is ended sooner. */
-    struct Block *resumes_at; /* The block of that hold, whose visit has been counted already. */
-    int hurried_naps;         /* The number of its waits that were cut short since a planned hold began. */
-    int spins;                /* The number of its counted visits in this turn, at a `pause` or a spin place. */
-    u64 spinning_since;       /* The start of its latest series of sleeps at spin places, or 0. */
-    u64 seen_turns;           /* The number of other threads' turns whose effects it has seen while it spins. */
-    u64 cycle_steps;          /* If its latest turn ended in a cycle of states, the steps that it took to find that. */
-    u64 cycle_address;        /* The instruction of that cycle's least state, which identifies the loop. */
-    struct Block *held_at;    /* The block at which its latest turn has ended, if any. */
-    struct pollfd *watched;   /* The engine's duplicates of the descriptors that the thread waits for. */
+    const struct Hold *hold;        /* The planned hold that has ended its latest step, if any. */
+    const struct Hold *coming_hold; /* A hold at a line, which begins when the thread asks for that. */
+    u64 hold_expiry;                /* The time at which `hold` runs out, unless it is ended sooner. */
+    struct Block *resumes_at;       /* The block of that hold, whose visit has been counted already. */
+    int hurried_naps;               /* The number of its waits that were cut short since a planned hold began. */
+    int spins;                      /* The number of its counted visits in this turn, at a `pause` or a spin place. */
+    u64 spinning_since;             /* The start of its latest series of sleeps at spin places, or 0. */
+    u64 seen_turns;                 /* The number of other threads' turns whose effects it has seen while it spins. */
+    u64 cycle_steps;        /* If its latest turn ended in a cycle of states, the steps that it took to find that. */
+    u64 cycle_address;      /* The instruction of that cycle's least state, which identifies the loop. */
+    struct Block *held_at;  /* The block at which its latest turn has ended, if any. */
+    struct pollfd *watched; /* The engine's duplicates of the descriptors that the thread waits for. */
     size_t watched_count, watched_capacity;
 } Thread;
 

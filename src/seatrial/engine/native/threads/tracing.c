@@ -163,7 +163,7 @@ static void park(Thread *t) {
     end_preemptions(t->process->node);
 }
 
-/* Run the thread's own code until it makes a call, exits, is held at a block, or is found to spin. */
+/* Run the thread's own code until it makes a call, exits, is held at a block or a line, or is found to spin. */
 void resume(Thread *t) {
     u64 ticks = 0;
     t->signalled = false;
@@ -176,6 +176,7 @@ void resume(Thread *t) {
         Visit visit = stop == SIGTRAP ? visit_block(t) : NO_BLOCK;
         if (visit == HELD_AT_BLOCK) return;
         if (visit == PASSED_BLOCK) stop = 0;
+        if (is_line_request(t) && serve_line_request(t)) return;
         if (t->in_call) note_paths_of_call(t);
         if (t->in_call && is_quiet(t->call.number)) run_quietly(t);
         if (t->in_call) {
@@ -206,6 +207,7 @@ static void adopt_child(Thread *t, int event) {
         child->process->is_subreaper = t->next_node;
         child->process->subreaper = t->process->is_subreaper ? t->process->pid : t->process->subreaper;
         child->process->is_python = t->process->is_python;
+        child->process->runtime = t->process->runtime;
         child->process->image = t->process->image;
         child->process->code = t->process->code;
         child->process->exec_time = t->process->exec_time;
