@@ -23,6 +23,12 @@ _UNREACHABLE: Final = re.compile(
     r"(?i)connection (?:refused|reset|closed|error|aborted)|broken pipe|unreachable|no route|timed? ?out|deadline"
     r"|\bEOF\b|\bdial|cancell?ed|unavailable|failed to (?:connect|contact)"
 )
+_WARNING: Final = re.compile(r"(?i)\b(?:warn(?:ing)?|wrn)\b")
+PANIC: Final = re.compile(r"(?i)\bpanic(?:ked)?\b")
+_DAMAGE: Final = re.compile(
+    r"(?i)corrupt|truncat|checksum|\bcrc|\btorn\b|discard|missing|no such file"
+    r"|(?:to|not|cannot|can't) (?:load|restore|recover|replay|apply|decode|parse|persist|save|sync|install)\b"
+)
 _TIMESTAMP: Final = re.compile(r"(?:\d{4}[-/]\d\d[-/]\d\d[T ])?\d\d:\d\d:\d\d(?:[.,]\d+)?(?:Z|[+-]\d\d:?\d\d)?")
 _WORD: Final = re.compile(r"\b[A-Za-z]{2,}\b")
 
@@ -35,6 +41,7 @@ class ErrorLine(NamedTuple):
 
     message: str
     source: str = ""
+    is_warning: bool = False  # by its level, or because it has no word such as "error"
 
     @property
     def kind(self) -> ErrorKind:
@@ -45,6 +52,16 @@ class ErrorLine(NamedTuple):
     def is_about_reachability(self) -> bool:
         """Whether a sound node may log it merely because another one is down or cut off."""
         return bool(_UNREACHABLE.search(self.message))
+
+    @property
+    def is_panic(self) -> bool:
+        return bool(PANIC.search(self.message))
+
+    @property
+    def may_bear_on_data(self) -> bool:
+        """Whether it can explain a wrong answer. A sound node also warns of elections, and of peers that are away."""
+        is_routine = self.is_warning or self.is_about_reachability
+        return self.is_panic or bool(_DAMAGE.search(self.message)) or not is_routine
 
     def quoted(self) -> str:
         return f'"{self.message}" ({self.source})' if self.source else f'"{self.message}"'
@@ -57,12 +74,19 @@ def error_in(line: str) -> ErrorLine | None:
     record = _record_of(line)
     message = _first_of(record, MESSAGE_KEYS)
     if not message:
-        return ErrorLine(_one_line(_TIMESTAMP.sub("", line, count=1)))
+        return ErrorLine(_one_line(_TIMESTAMP.sub("", line, count=1)), is_warning=_is_warning(line))
     error = _first_of(record, ERROR_KEYS)
     if not (error or _is_complaint(f"{_first_of(record, LEVEL_KEYS)} {message}")):
         return None
     text = message if error in message else f"{message}: {error}"
-    return ErrorLine(_one_line(text), _one_line(PurePosixPath(str(record.get("caller", ""))).name))
+    source = _one_line(PurePosixPath(str(record.get("caller", ""))).name)
+    return ErrorLine(_one_line(text), source, _is_warning(f"{_first_of(record, LEVEL_KEYS)} {text}"))
+
+
+def may_bear_on_data(line: str) -> bool:
+    """Return whether a line is an error that can explain a wrong answer, or reports damage at any level."""
+    error = error_in(line)
+    return error.may_bear_on_data if error else bool(_DAMAGE.search(line))
 
 
 def commonest(errors: Iterable[ErrorLine]) -> tuple[ErrorLine, int] | None:
@@ -81,6 +105,12 @@ def commonest(errors: Iterable[ErrorLine]) -> tuple[ErrorLine, int] | None:
 def _is_complaint(text: str) -> bool:
     text = _ABSENT_ERROR.sub("", text)
     return bool(COMPLAINT.search(text) or _FAILURE.search(text))
+
+
+def _is_warning(text: str) -> bool:
+    """A line's level precedes its message, so the earlier word decides."""
+    warning, error = _WARNING.search(text), COMPLAINT.search(text)
+    return error is None or (warning is not None and warning.start() <= error.start())
 
 
 def _record_of(line: str) -> Mapping[str, object]:

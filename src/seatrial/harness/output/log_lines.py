@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import islice, zip_longest
 from typing import Final
 
 import msgspec
@@ -19,6 +19,8 @@ from seatrial.text.terminal import without_colors
 LINES_MAX: Final = 50_000  # of one file
 TEMPLATE_WORDS: Final = 10
 _WORD: Final = re.compile(r"\b[A-Za-z]{2,}\b")
+_IN_TRACE: Final = re.compile(r"\t|  |Exception in thread .*:$|note: .*RUST_BACKTRACE")
+_RUST_PANIC: Final = re.compile(r"thread '.*' (?:\(\d+\) )?panicked at (?P<place>\S+:\d+):\d+:$")
 
 
 class LogLine(msgspec.Struct, frozen=True):
@@ -74,6 +76,21 @@ def _time_at(offset: int, samples: Sequence[LogSize], of_all_files: Sequence[Log
     if index < len(samples):
         return samples[index].time_ns
     return of_all_files[-1].time_ns if of_all_files else 0
+
+
+def without_stack_traces(lines: Sequence[LogLine]) -> Iterator[LogLine]:
+    """Yield the lines that are no part of a stack trace. A panic of Rust is joined with its message."""
+    is_joined = False
+    for line, following in zip_longest(lines, lines[1:]):
+        after = following.text if following and following.node == line.node else ""
+        is_frame_of_go = line.text.endswith(")") and after.startswith("\t/")
+        if is_joined or is_frame_of_go or _IN_TRACE.match(line.text):
+            is_joined = False
+        elif panic := _RUST_PANIC.search(line.text):
+            is_joined = True
+            yield msgspec.structs.replace(line, text=f"panicked at {panic['place']}: {after}")
+        else:
+            yield line
 
 
 def first_of_each_template(lines: Sequence[LogLine]) -> dict[str, LogLine]:

@@ -50,6 +50,26 @@ def test_the_commonest_error_of_the_harmed_node_alone_is_quoted(case):
     assert quoted == [f'node 3 logged this 4 times, and nodes 1 and 2 never did: "{CAUSE}"']
 
 
+@pytest.mark.parametrize(
+    ("line", "is_quoted"),
+    [
+        ("WARN failed to send a heartbeat", False),
+        ("[WARN] raft: stepping down: error=lease expired", False),
+        ('{"level": "warn", "msg": "slow apply", "error": "took 2 s"}', False),
+        ("WARN the tail of the log is corrupt", True),
+        ("ERROR the index is inconsistent", True),
+    ],
+)
+def test_a_warning_is_quoted_for_a_wrong_read_only_if_it_reports_damage(line, is_quoted):
+    assert bool(last_lines(LOSS, (3, 12, line, 5))) == is_quoted
+
+
+def test_a_panic_is_quoted_with_its_message_and_not_by_its_frames():
+    trace = ["thread 'worker' (7) panicked at src/main.rs:9:4:", "no inbox", "   1: core::panicking::panic_fmt"] * 2
+    (quoted,) = last_lines(DIVERGENCE, *((3, 12, line, 1) for line in trace))
+    assert quoted.endswith('2 times, and nodes 1 and 2 never did: "panicked at src/main.rs:9: no inbox"')
+
+
 def test_a_node_that_cannot_connect_long_after_the_faults_is_quoted():
     assert REFUSED in last_lines(DIVERGENCE, (3, 35, REFUSED, 2))[0]
 

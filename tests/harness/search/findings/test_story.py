@@ -27,9 +27,14 @@ def test_the_story_has_the_steps_the_unusual_lines_before_the_anomaly_and_the_an
     ]
 
 
-@pytest.mark.parametrize(("name", "later"), [("process-crashed", []), ("lost-write", ["node 2 logs: goroutine 22"])])
+def test_a_line_that_cannot_explain_the_anomaly_is_not_quoted():
+    lines = ["became follower", "WARN the election has timed out", "error: connection refused", "truncating the log"]
+    assert story_of(told(lines=lines), ())[1:-1] == ["node 2 logs: truncating the log"]
+
+
+@pytest.mark.parametrize(("name", "later"), [("process-crashed", []), ("lost-write", ["node 2 logs: fatal again"])])
 def test_the_story_omits_the_stack_trace_of_a_crash(name, later):
-    story = story_of(told(name=name, lines=["no such file", "<b>message</b>", "goroutine 22"]), ())
+    story = story_of(told(name=name, lines=["no such file", "<b>message</b>", "fatal again"]), ())
     assert story[1:-1] == ["node 2 logs: no such file", *later]
 
 

@@ -117,10 +117,10 @@ def test_a_doubt_without_a_remedy_of_its_own_gets_one():
 
 @pytest.mark.parametrize("has_lines", [True, False], ids=["today", "before 0.9.0"])
 def test_the_page_has_the_story_as_a_list_and_a_button_for_each_command(tmp_path, has_lines):
-    data = searched(finished(failure("kill", lines=["disk is gone"]))).result().to_data()
+    data = searched(finished(failure("kill", lines=["disk is corrupt"]))).result().to_data()
     if not has_lines:
         del data["findings"][0]["story_lines"]
     page = render_page("store", data, tmp_path)
     kind = "logged" if has_lines else "event"
-    assert f'<li class="{kind}"><time></time><span>node 2 logs: disk is gone</span></li>' in page
+    assert f'<li class="{kind}"><time></time><span>node 2 logs: disk is corrupt</span></li>' in page
     assert '<code>seatrial debug gone</code><button type="button" class="copy">' in page and "clipboard" in page

@@ -161,6 +161,21 @@ def test_another_io_error_is_excused_only_shortly_after_a_fault(error, kind, tar
     assert len(found_in(f"thread 'sweep' panicked at '{error}', src/wal.rs:7:9\n", tmp_path, faults)) == is_reported
 
 
+@pytest.mark.parametrize(
+    ("error", "deaths", "seconds", "is_reported"),
+    [("SendError", 40, 8, True), ("SendError", 40, 1, False), ("SendError", 8, 8, False), ("timed out", 40, 8, False)],
+)
+def test_a_fault_does_not_excuse_a_channel_that_stays_closed(error, deaths, seconds, is_reported, tmp_path):
+    panic = f"thread 'worker' panicked at 'no inbox: {error}', src/main.rs:7:9\n"
+    sizes = [
+        {"time_ns": number * seconds * 10**9 // deaths, "node": 1, "name": "stderr.log", "size": number * len(panic)}
+        for number in range(1, deaths + 1)
+    ]
+    RunDirectory(tmp_path).log_sizes.write_text("".join(json.dumps(size) + "\n" for size in sizes))
+    faults = [FaultEvent(type="inject", id=0, fault="isolate", description="", targets=(1,), time_ns=0)]
+    assert len(found_in(panic * deaths, tmp_path, faults)) == is_reported
+
+
 def test_the_main_thread_of_java_counts_if_its_process_lives_on(tmp_path):
     run = RunDirectory(tmp_path)
     run.log_sizes.write_text('{"time_ns": 5, "node": 1, "name": "stderr.log", "size": 9}\n')

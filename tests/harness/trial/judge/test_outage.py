@@ -27,6 +27,7 @@ def test_nothing_is_claimed_that_was_not_recorded():
 def test_each_node_is_quoted_with_its_first_error_or_new_line_after_the_last_write():
     logs = logged(
         (1, 1, "error: an early one"),
+        (3, 3, "error: an early one"),
         (1, 2, "sent heartbeat 1"),
         (1, 3, "sent heartbeat 1"),
         (3, 1, "compacting the log"),

@@ -25,6 +25,7 @@ from seatrial.harness.output.explain.divergence import REPLICA_DIVERGENCE, diver
 from seatrial.harness.output.explain.elections import Election, Elections
 from seatrial.harness.output.explain.hangs import first_hung_request
 from seatrial.harness.output.explain.round_story import told_rounds
+from seatrial.harness.output.explain.stalled_nodes import stalled_nodes
 from seatrial.harness.output.explain.timing import FaultSpan, spans_of
 from seatrial.harness.output.log_lines import LogLine
 from seatrial.harness.output.report.summary import Step, Story
@@ -68,8 +69,9 @@ def stories_of(
     stories = []
     for problem in problems:
         story = _story_of(problem, problems, verdicts, evidence, spans, elections)
-        complaint = errors.complaint_of(harmed_nodes(problem, verdicts, evidence))
-        stories.append(structs.replace(story, complaint=complaint))
+        complaint = errors.complaint_of(harmed_nodes(problem, verdicts, evidence), story.seen_ns)
+        nodes = stalled_nodes(problem, evidence, spans, errors)
+        stories.append(structs.replace(story, complaint=complaint, stalled_nodes=nodes))
     return stories
 
 

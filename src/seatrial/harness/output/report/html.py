@@ -278,12 +278,13 @@ def _reasons(summary: RunSummary) -> list[tuple[str, str]]:
     reasons: list[tuple[str, str]] = []
     if story and story.life and story.breach:
         reasons += zip(("Why", "Where"), story.life.describe_breach(), strict=False)
-    if story and story.complaint:
-        reasons.append(("Error", story.complaint.describe()))
     if summary.explanations and not (story and story.breach):
         explanation = summary.ranked_explanations[0]
         is_about_first = first in (None, explanation.anomaly)
         reasons.append(("Why" if is_about_first else f"Why ({explanation.anomaly})", explanation.sentence))
+    if story and story.complaint:
+        reasons.append(("Logged", story.complaint.describe()))
+    reasons += [("Stall", text) for text in summary.stalled_nodes]
     outages = [problem for problem in summary.problems if problem.signature.anomaly == NO_RECOVERY]
     reasons += [("Stuck", threads) for outage in outages if outage.signature.place for threads in outage.threads[:1]]
     if summary.validity == "UNKNOWN":

@@ -195,7 +195,7 @@ class StoryLine(msgspec.Struct, frozen=True):
 
     text: str
     time_ns: int | None = None
-    kind: Literal["event", "injection", "logged", "problem", "remark"] = "event"
+    kind: Literal["event", "injection", "logged", "problem", "node", "remark"] = "event"
 
     def describe(self) -> str:
         return self.text if self.time_ns is None else f"{self.time_ns / 1e9:.3f} s: {self.text}"
@@ -234,6 +234,7 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
         rounds: A numbered line for each round before the problem. They are told in place of the faults and elections.
         suspects: The functions that may have caused it, each with its source line.
         complaint: The telling error of the node that is stuck, has diverged or lacks data, if it logged one.
+        stalled_nodes: For a stall, a sentence on each node, with its last role and its first panic or error.
         life: What a traced replay shows about the value or the term, and the rule that was broken.
     """
 
@@ -248,6 +249,7 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
     rounds: tuple[str, ...] = ()
     suspects: tuple[str, ...] = ()
     complaint: Complaint | None = None
+    stalled_nodes: tuple[str, ...] = ()
     life: Life | None = None
 
     @property
@@ -267,10 +269,11 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
         return [omitted, *lines] if self.omitted_faults else lines
 
     def lines_of_end(self, problem: Problem) -> list[StoryLine]:
-        """Return the problem, the harmed node's error, and the places in the code that it points to."""
+        """Return the problem, the harmed node's error, the nodes of a stall, and the places of stuck threads."""
         logged = [StoryLine(self.complaint.describe(), kind="logged")] if self.complaint else []
         threads = [StoryLine(text, kind="remark") for text in problem.threads]
-        return [StoryLine(problem.describe(), self.seen_ns, "problem"), *logged, *threads]
+        nodes = [StoryLine(text, kind="node") for text in self.stalled_nodes]
+        return [StoryLine(problem.describe(), self.seen_ns, "problem"), *logged, *nodes, *threads]
 
     def describe_steps(self) -> list[str]:
         return [line.describe() for line in self.lines_of_steps()]
@@ -373,6 +376,11 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
         if not self.has_stopped_for(StopKind.OUTAGE_CUT_SHORT):
             return []
         return [problem for problem in self.problems if problem.signature.harm is Harm.OUTAGE]
+
+    @property
+    def stalled_nodes(self) -> tuple[str, ...]:
+        """The sentences on the nodes in its first stall."""
+        return next((story.stalled_nodes for story in self.stories if story.stalled_nodes), ())
 
     @property
     def was_checked(self) -> bool:

@@ -117,7 +117,8 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
     found = summary.anomalies if summary.validity == "INVALID" else ()
     parts = [part for pair in (found if verbose else found[:1]) for part in _example(*pair)]
     undecided = [one for one in summary.checkers if one.validity == "UNKNOWN" and one.reason]
-    stuck = [Paragraph("stuck", text, "bold") for problem in summary.problems for text in problem.threads]
+    stuck = [Paragraph(" " if place else "nodes", text, keep=3) for place, text in enumerate(summary.stalled_nodes)]
+    stuck += [Paragraph("stuck", text, "bold") for problem in summary.problems for text in problem.threads]
     if summary.validity == "UNKNOWN" and undecided:
         undecided.sort(key=lambda one: one.checker != CONDITIONS)  # An incomplete run explains the other reasons.
         reasons = dict.fromkeys(one.brief_reason for one in undecided)

@@ -8,8 +8,8 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from seatrial.checkers.problems import Harm
-from seatrial.harness.cluster.logs import COMPLAINT
-from seatrial.harness.output.log_lines import LogLine
+from seatrial.harness.cluster.complaints import may_bear_on_data
+from seatrial.harness.output.log_lines import LogLine, without_stack_traces
 from seatrial.harness.output.report.life import Life
 from seatrial.harness.output.report.summary import Story, StoryLine
 from seatrial.harness.search.findings.examination import Failure
@@ -42,7 +42,7 @@ def lines_of_story(failure: Failure, routine: Collection[str]) -> list[StoryLine
 
 
 def _unusual_lines(failure: Failure, routine: Collection[str]) -> list[LogLine]:
-    """Return the lines that passing runs lack and that the story does not quote anyway, the errors first."""
+    """Return the lines that passing runs lack, that bear on the problem, and that the story does not quote anyway."""
     lines = [line for template, line in failure.lines.items() if template not in routine]
     if failure.story is not None and failure.story.seen_ns is not None:
         lines = [line for line in lines if line.time_ns <= failure.story.seen_ns]
@@ -51,9 +51,9 @@ def _unusual_lines(failure: Failure, routine: Collection[str]) -> list[LogLine]:
     lines = [line for line in lines if line.text not in failure.problem.message]
     if failure.story is not None and (complaint := failure.story.complaint):
         lines = [line for line in lines if complaint.text not in line.text]
-    errors = [line for line in lines if COMPLAINT.search(line.text)]
-    others = [line for line in lines if not COMPLAINT.search(line.text)]
-    return errors + others
+    if failure.story is not None and failure.story.stalled_nodes:  # Those sentences quote the errors.
+        return []
+    return [line for line in without_stack_traces(lines) if may_bear_on_data(line.text)]
 
 
 def _without_trace(lines: Sequence[LogLine], crash_message: str) -> list[LogLine]:

@@ -156,10 +156,18 @@ def _explanation(finding: ShownFinding) -> Iterator[Paragraph]:
         yield _line(_abridged(problem), keep=3)
     if finding.complaint:
         yield _line(_abridged(finding.complaint), keep=3)
-    remarks = [] if breach else [text for text in further if text != finding.complaint]
+    nodes = _stalled_nodes(finding)
+    yield from (_line(_abridged(text), keep=2) for text in nodes)
+    remarks = [] if breach else [text for text in further if text not in (finding.complaint, *nodes)]
     yield from (_line(_abridged(text), keep=0, rank=FURTHER_FINDINGS) for text in remarks[:1])
     if others := _other_names(finding):
         yield _line(f"also seen as {', '.join(others)}", keep=0, rank=EXTRAS)
+
+
+def _stalled_nodes(finding: ShownFinding) -> list[str]:
+    """Return the sentences on the nodes in a finding's stall, which may be listed under another anomaly."""
+    of_each = ([line.text for line in one.story_lines if line.kind == "node"] for one in (finding, *finding.related))
+    return next(filter(None, of_each), [])
 
 
 def _end_of_story(finding: ShownFinding) -> Sequence[str]:
@@ -181,6 +189,7 @@ def _brief_explanation(finding: ShownFinding) -> Iterator[Paragraph]:
     yield replace(_line(text, rank=FURTHER_FINDINGS), is_indivisible=True)
     if finding.complaint:
         yield _line(_abridged(finding.complaint), keep=0, rank=ENTRIES)
+    yield from (_line(_abridged(text), keep=0, rank=FURTHER_FINDINGS) for text in _stalled_nodes(finding))
 
 
 def _first_clauses(text: str) -> str:

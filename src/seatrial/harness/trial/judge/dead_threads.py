@@ -3,6 +3,7 @@
 Invariant: a thread that died of a closed or refused connection is not reported, because the harness causes that at any
 time. Nor is one that was shown to end whenever a client hangs up (`live/hang_ups`). An error of a file or of the memory
 is excused only on a node that has met a fault which causes it, and any other I/O error only shortly after a fault.
+So is a closed channel, unless threads keep dying of it.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from seatrial.harness.cluster.stack_traces import PROGRAMMING_ERROR, error_templ
 from seatrial.harness.cluster.traces.trace import error_of_signature
 from seatrial.harness.faults.base import UNAFFECTED
 from seatrial.harness.faults.registry import FAULTS
+from seatrial.harness.output.explain.complaint import SAMPLING_NS
 from seatrial.harness.output.explain.timing import RECORDING_NS
 from seatrial.harness.output.report.incident import LogSize
 from seatrial.harness.output.rundir import RunDirectory
@@ -34,7 +36,10 @@ from seatrial.harness.trial.judge.thread_logs import LOGS, Death, deaths_in, typ
 from seatrial.history import FaultEvent
 
 HANG_UPS: Final = 4  # A thread belongs to a connection if its death follows each of this many hang-ups.
-SAMPLING_NS: Final = 1_000_000_000  # A log line is seen at most this long after it was written.
+# A channel has lost its other end for good if so many threads die of it over so long a time, without a longer pause.
+LASTING_DEATHS: Final = 20
+LASTING_NS: Final = 3_000_000_000
+LASTING_PAUSE_NS: Final = 1_500_000_000
 
 # Clients hang up, and nodes start and stop one after another, even without a fault.
 _CLOSED_CONNECTION: Final = re.compile(
@@ -49,8 +54,10 @@ _IO_ERROR: Final = re.compile(
     r"(?:OS|IO|EOF|SSL|URL|Socket|Channel|Connect(?:ion)?|Timeout|Bind|UnknownHost|NoRouteToHost|FileSystem)\w*"
     r"(?:Error|Exception)|\[Errno -?\d+\]|\bOs \{ code: |\(os error \d+\)|\bIo(?:Error)?\("
     r"|TimedOut|\bElapsed\b|(?i:timed out)"
-    # The other end of a channel has closed, as it does when a program stops.
-    r"|\b(?:Recv|Send|Cancelled)Error\b|\bDisconnected\b|Interrupted\w*Exception|RejectedExecutionException"
+)
+# The other end of a channel inside the process has closed, as it does when a connection ends or the program stops.
+_CLOSED_CHANNEL: Final = re.compile(
+    r"\b(?:Recv|Send|Cancelled)Error\b|\bDisconnected\b|Interrupted\w*Exception|RejectedExecutionException"
 )
 # No connection causes these errors, although they have the types of I/O errors.
 _FILE_ERROR: Final = re.compile(
@@ -104,12 +111,13 @@ def dead_threads(
     certain: dict[Signature, Problem] = {}
     cut_off: dict[Signature, Problem] = {}
     for log in logs:
+        lasting = _first_of_lasting_series(log)
         for death in log.deaths:
             is_known = death.is_mixed and whole.explain(death)
             if is_known or _identity_of(death) in of_hang_ups:
                 continue
             problem = _problem(death, log.node, log.time_of(death))
-            if problem.signature in certain or _is_due_to_fault(death, problem, faults):
+            if problem.signature in certain or _is_due_to_fault(death, problem, faults, is_lasting=death is lasting):
                 continue
             if not (death.is_main and _may_have_exited(problem, faults, exits)):
                 (cut_off if _may_be_cut_off(problem, faults) else certain).setdefault(problem.signature, problem)
@@ -205,13 +213,29 @@ def _problem(death: Death, node: int, time_ns: int | None) -> Problem:
     )
 
 
-def _is_due_to_fault(death: Death, problem: Problem, faults: Sequence[FaultEvent]) -> bool:
+def _first_of_lasting_series(log: _Log) -> Death | None:
+    """Return the first of a long series of deaths at closed channels. It shows that a central task has ended."""
+    series: list[tuple[int, Death]] = []
+    for death in log.deaths:
+        time_ns = log.time_of(death)
+        if time_ns is None or not _CLOSED_CHANNEL.search("\n".join(death.errors)):
+            continue
+        if series and time_ns - series[-1][0] > LASTING_PAUSE_NS:
+            series = []
+        series.append((time_ns, death))
+        if len(series) >= LASTING_DEATHS and time_ns - series[0][0] >= LASTING_NS:
+            return series[0][1]
+    return None
+
+
+def _is_due_to_fault(death: Death, problem: Problem, faults: Sequence[FaultEvent], *, is_lasting: bool) -> bool:
     if PROGRAMMING_ERROR.match(death.errors[0]):
         return False
     errors = "\n".join(death.errors)
     if INJECTED_ERROR.search(errors) or _FILE_ERROR.search(errors):
         return _has_met_error(problem, faults, within_ns=LATE_EXIT_S * 1e9)
-    if _CLOSED_CONNECTION.search(errors) or (_IO_ERROR.search(errors) and _follows_fault(problem, faults)):
+    is_transient = _IO_ERROR.search(errors) or (_CLOSED_CHANNEL.search(errors) and not is_lasting)
+    if _CLOSED_CONNECTION.search(errors) or (is_transient and _follows_fault(problem, faults)):
         return True
     return problem.time_ns is not None and _has_met_error(problem, faults, within_ns=SAMPLING_NS)
 

@@ -2,26 +2,25 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from seatrial.checkers.access import access_of
 from seatrial.checkers.problems import Problem
+from seatrial.harness.cluster.complaints import PANIC
 from seatrial.harness.cluster.logs import COMPLAINT, message_of
-from seatrial.harness.output.log_lines import LogLine
+from seatrial.harness.output.log_lines import LogLine, without_stack_traces
 from seatrial.history import History, Op, OpType
 from seatrial.text.wording import plural
 
 QUOTED_LINES_MAX: Final = 3
 QUOTED_CHARACTERS_MAX: Final = 160
-_PANIC: Final = re.compile(r"(?i)\bpanic(?:ked)?\b")
 
 
 @dataclass(frozen=True, slots=True)
 class OutageLogs:
-    """The last line in which a node reported a panic, and the most telling lines since the last acknowledged write."""
+    """The first line in which a node reported a panic, and the most telling lines since the last acknowledged write."""
 
     panic: LogLine | None = None
     lines: Sequence[LogLine] = ()
@@ -37,18 +36,18 @@ class _Successes:
 
 
 def outage_logs(lines: Sequence[LogLine], history: History) -> OutageLogs:
-    """Choose one line of each node. An error is preferred, and then a kind of line that no node had logged before."""
+    """Choose one line of each node, of a kind that no node had logged before. An error is preferred."""
     last_write = _successes_in(history).last_write
     onset_ns = last_write.time_ns if last_write else 0
-    in_order = sorted((line for line in lines if line.template), key=lambda line: line.time_ns)
+    in_order = sorted((line for line in without_stack_traces(lines) if line.template), key=lambda line: line.time_ns)
     routine = {line.template for line in in_order if line.time_ns < onset_ns}
-    since_onset = [line for line in in_order if line.time_ns >= onset_ns]
+    since_onset = [line for line in in_order if line.template not in routine]
     by_node: dict[str, LogLine] = {}
-    for line in sorted(since_onset, key=lambda line: (not COMPLAINT.search(line.text), line.template in routine)):
+    for line in sorted(since_onset, key=lambda line: not COMPLAINT.search(line.text)):
         by_node.setdefault(line.node, line)
-    panics = [line for line in in_order if _PANIC.search(line.text)]
+    panics = [line for line in in_order if PANIC.search(line.text)]
     quoted = [_shortened(line) for line in by_node.values()]
-    return OutageLogs(_shortened(panics[-1]) if panics else None, quoted[:QUOTED_LINES_MAX])
+    return OutageLogs(_shortened(panics[0]) if panics else None, quoted[:QUOTED_LINES_MAX])
 
 
 def describe_outage(
