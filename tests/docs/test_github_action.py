@@ -19,16 +19,16 @@ SCRIPTS = {step["id"]: step for step in ACTION["runs"]["steps"] if "run" in step
 STORE = ROOT / "tests/harness/drivers/habits.py"
 
 
-def run_step(name, directory, *, programs=Path(sys.executable).parent, **inputs):
+def run_step(name, directory, *, programs=Path(sys.executable).parent, runner="github-hosted", **inputs):
     """Run a shell step as a runner would, in `directory`, with the directory `programs` first on the PATH."""
     given = {key: one.get("default") for key, one in ACTION["inputs"].items()} | inputs
     values = {f"${{{{ inputs.{key} }}}}": value for key, value in given.items()}
-    values["${{ steps.python.outputs.python-path }}"] = sys.executable
-    values["${{ inputs.system != '' }}"] = json.dumps(given["system"] != "")
+    values |= {"${{ steps.uv.outputs.uv-path }}": "uv", "3.12": sys.executable}
     values["${{ inputs.install-only == 'true' }}"] = json.dumps(given["install-only"] == "true")
     environment = {key: values[expression] for key, expression in SCRIPTS[name].get("env", {}).items()}
     environment |= {key: str(directory / key) for key in ("GITHUB_STEP_SUMMARY", "GITHUB_PATH", "GITHUB_OUTPUT")}
     environment |= {"RUNNER_TEMP": str(directory), "GITHUB_ACTION_PATH": str(ROOT)}
+    environment |= {"GITHUB_ACTIONS": "true", "GITHUB_WORKSPACE": str(directory), "RUNNER_ENVIRONMENT": runner}
     environment["PATH"] = f"{programs}:{os.environ['PATH']}"
     command = ["bash", "--noprofile", "--norc", "-eo", "pipefail", "-c", SCRIPTS[name]["run"]]
     return subprocess.run(command, cwd=directory, env=os.environ | environment, capture_output=True, text=True)
@@ -50,10 +50,16 @@ def test_no_input_is_pasted_into_a_script():
 
 
 @pytest.mark.parametrize(
-    ("system", "install_only", "status"), [("own", "false", 0), ("", "true", 0), ("", "false", 64), ("own", "true", 64)]
+    ("inputs", "status"),
+    [
+        *[({name: "true"}, 0) for name in ("system", "stress", "merge", "install-only")],
+        ({}, 64),
+        ({"system": "own", "install-only": "true"}, 64),
+        ({"system": "own", "stress": "go test"}, 64),
+    ],
 )
-def test_a_job_asks_either_for_a_search_or_for_an_installation(tmp_path, system, install_only, status):
-    done = run_step("check", tmp_path, system=system, **{"install-only": install_only})
+def test_a_job_asks_for_exactly_one_thing(tmp_path, inputs, status):
+    done = run_step("check", tmp_path, **inputs)
     assert (done.returncode, "::error::" in done.stdout) == (status, status != 0)
 
 
@@ -62,7 +68,9 @@ def test_an_installation_skips_the_search_and_its_uploads():
     first = [step.get("id") for step in steps].index("learned")
     assert not [step for step in steps[:first] if "if" in step]
     for step in steps[first:]:
-        assert step["if"].endswith(("inputs.install-only != 'true'", "steps.learned.outputs.cache-primary-key"))
+        assert step["if"].endswith(
+            ("inputs.install-only != 'true'", " != ''", "steps.learned.outputs.cache-primary-key")
+        )
 
 
 @pytest.mark.external
@@ -73,7 +81,7 @@ def test_actionlint_accepts_the_workflows_and_the_action(tmp_path):
     for directory in (workflows, tmp_path / ".git", tmp_path / ".seatrial-action"):
         directory.mkdir(parents=True)
     shutil.copy(ROOT / "action.yml", tmp_path / ".seatrial-action")
-    shutil.copy(ROOT / "examples/github-actions.yml", workflows)
+    shutil.copytree(ROOT / "examples/github", workflows, dirs_exist_ok=True)
     shutil.copy(ROOT / ".github/workflows/ci.yml", workflows)
     # actionlint examines the steps of workflows only, so those of the action are also given to it as one.
     inputs = {name: {"type": "string"} for name in ACTION["inputs"]}
@@ -91,6 +99,7 @@ def test_user_namespaces_are_allowed_only_where_they_are_restricted(tmp_path, re
     done = run_step("namespaces", tmp_path, programs=tmp_path)
     assert done.returncode == 0
     assert ("sudo -n sysctl -w" in done.stdout, "::warning::" in done.stdout) == (restricted, sudo_status)
+    assert run_step("namespaces", tmp_path, programs=tmp_path, runner="self-hosted").stdout == ""
 
 
 @pytest.mark.slow
@@ -114,9 +123,11 @@ def test_a_finding_fails_the_job_with_its_replay_command_in_the_summary(tmp_path
 
 
 @pytest.mark.slow
-@pytest.mark.full
+@pytest.mark.external
 @pytest.mark.timeout(900)
 def test_the_action_installs_seatrial(tmp_path):
+    if not shutil.which("uv"):
+        pytest.skip("this test requires uv, which conda-forge has")
     (tmp_path / "client/my_client").mkdir(parents=True)
     (tmp_path / "client/my_client/__init__.py").touch()
     # The lock has another version of a package with this name.
@@ -129,7 +140,7 @@ def test_the_action_installs_seatrial(tmp_path):
     assert versions and versions <= set((ROOT / "requirements.lock").read_text().split())
     program = Path((tmp_path / "GITHUB_PATH").read_text().strip()) / "seatrial"
     assert subprocess.check_output([program, "--version"], text=True).startswith("seatrial ")
-    assert (tmp_path / "GITHUB_OUTPUT").read_text() == f"engine={engine_name()}\n"
+    assert (tmp_path / "GITHUB_OUTPUT").read_text() == f"engine={engine_name()}\ntemp={tmp_path}\n"
 
 
 @pytest.mark.slow
@@ -144,14 +155,33 @@ def test_the_search_always_has_one_time_limit(tmp_path, inputs, limit):
     assert f"--time-limit {limit} " in command and command.count("--time-limit") == 1
 
 
-def test_the_runner_obeys_no_command_in_the_output_of_a_search(tmp_path):
-    (tmp_path / "seatrial").write_text("#!/bin/sh\necho '::error::log' >&2; printf '  ##[error]summary'; exit 1\n")
-    (tmp_path / "seatrial").chmod(0o755)
-    runs = [run_step("test", tmp_path, programs=tmp_path, system="own", **{"time-limit": "1m"}) for _ in range(2)]
-    first, *between, last = runs[0].stdout.splitlines()
-    token = first.removeprefix("::stop-commands::")
-    assert (len(token), between, last) == (32, ["::error::log", "  ##[error]summary"], f"::{token}::")
-    assert (runs[0].returncode, runs[0].stderr) == (1, "") and token not in runs[1].stdout
+@pytest.mark.slow
+@pytest.mark.full
+def test_the_shards_of_stress_are_annotated_and_merged_and_their_output_is_no_command(tmp_path, engine):
+    (tmp_path / "fails.c").write_text(
+        '#include <assert.h>\n#include <stdio.h>\nint main() {\nputs("::error::x");\nassert(!"##[error]");\n}\n'
+    )
+    subprocess.run(["cc", "-g", "-o", "my test", "fails.c"], cwd=tmp_path, check=True, timeout=120)
+    done = run_step("test", tmp_path, stress="'./my test' $(false)", shard="1/2", options="--runs 1 --verbose")
+    (command,) = [line for line in (done.stdout + done.stderr).splitlines() if "::" in line or "##[" in line]
+    assert done.returncode == 1 and command.startswith("::error file=fails.c,line=5,"), done
+    assert "covers only part 1 of 2" in (tmp_path / "GITHUB_STEP_SUMMARY").read_text()
+    assert run_step("collect", tmp_path).returncode == 0
+    shutil.copytree(tmp_path / "seatrial-upload", tmp_path / "seatrial-shards-seatrial", copy_function=shutil.copyfile)
+    merged = run_step("test", tmp_path, merge="stress-*")
+    assert merged.returncode == 1 and "lacks 1 shard (2/2)" in merged.stdout, merged
+    names = {path.name for path in (tmp_path / "seatrial-results").iterdir()}
+    assert {"junit.xml", "report.html", "findings.toml", "1"} <= names
+
+
+def test_a_command_with_an_open_quote_is_not_run(tmp_path):
+    done = run_step("test", tmp_path, stress="go test -run 'TestA")
+    assert done.returncode != 0 and "unmatched single quote" in done.stderr
+
+
+def test_the_page_shows_both_workflows():
+    page = (ROOT / "docs/start/ci.md").read_text()
+    assert [file.read_text() in page for file in (ROOT / "examples/github").iterdir()] == [True, True]
 
 
 def test_files_whose_names_an_artifact_rejects_are_uploaded_in_an_archive(tmp_path):
