@@ -17,6 +17,7 @@ class Trait(StrEnum):
         GRACEFUL: They are asked to stop, and can finish their work.
         LOSES_UNSYNCED_DATA: Its targets lose the writes that they have not synced.
         ERASES_DATA: Its targets lose all their data.
+        CHANGES_MEMBERS: It removes its target from the members, or adds it. That lasts after the fault has ended.
         FREEZES_PROCESS: The processes of its targets keep their memory and connections, but do not run.
         CUTS_LINKS: Its targets are cut off from other nodes, but clients still reach them.
         MOVES_CLOCKS: The wall clocks of its targets are wrong, so their deadlines may pass early or late.
@@ -29,6 +30,7 @@ class Trait(StrEnum):
     GRACEFUL = "graceful"
     LOSES_UNSYNCED_DATA = "loses-unsynced-data"
     ERASES_DATA = "erases-data"
+    CHANGES_MEMBERS = "changes-members"
     FREEZES_PROCESS = "freezes-process"
     CUTS_LINKS = "cuts-links"
     MOVES_CLOCKS = "moves-clocks"

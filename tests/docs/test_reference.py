@@ -88,6 +88,7 @@ TARGETS = {
     Target.LEADER_AND_FOLLOWER: "The leader and one other node.",
     Target.SAME: "The nodes of the previous fault. Only a plan can use it.",
     Target.OTHER_FOLLOWER: "Any one node except the leader and those of the previous fault. Only a plan can use it.",
+    Target.REMOVED: "One removed node, for `add-member`. The other targets choose only among the current members.",
 }
 ROLES = {
     "leader:TOPIC/PARTITION": "The leader of a Kafka partition, as in `--faults kill:leader:orders/0`.",

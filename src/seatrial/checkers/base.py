@@ -6,14 +6,16 @@ UNKNOWN. A checker that had nothing to examine is "not checked", which never cou
 
 from __future__ import annotations
 
+import math
 import traceback
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Protocol
 
-from seatrial.history import Assertion, FaultEvent, History, Json, Standstill, StatusSample
+from seatrial.history import Assertion, FaultEvent, History, Json, Standstill, StatusSample, membership_at
+from seatrial.membership import Membership
 
 
 class Validity(IntEnum):
@@ -107,6 +109,18 @@ class Evidence:
     duration_ns: int = 0  # length of the phase with faults, from time 0
     standstills: Sequence[Standstill] = ()  # in the order of time
     assertions: Sequence[Assertion] = ()  # those in the system's own code
+
+    def members_at(self, time_ns: float) -> Membership:
+        return membership_at(self.faults, time_ns, self.nodes)
+
+    def without_former_members(self) -> Evidence:
+        """Return the evidence without the nodes that were not known to be members at the end, and their statuses."""
+        members = self.members_at(math.inf)
+        former = {*members.removed, *members.undecided}
+        if not former:
+            return self
+        statuses = [sample for sample in self.statuses if sample.node not in former]
+        return replace(self, statuses=statuses, nodes=members.replicas)
 
 
 def stalled_ns(evidence: Evidence, begin_ns: int, end_ns: int) -> int:

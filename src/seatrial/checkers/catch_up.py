@@ -45,6 +45,7 @@ class CatchUp:
         return [Check("the progress of replicas", assumption)]
 
     def check(self, evidence: Evidence) -> Verdict:
+        evidence = evidence.without_former_members()
         healed_ns = max([evidence.duration_ns, *(fault.time_ns for fault in evidence.faults if fault.type != "skip")])
         healed = [sample for sample in evidence.statuses if sample.time_ns >= healed_ns]
         stuck = [*filter(None, (_ignored_successor(*pair, evidence) for pair in deposed_leaders(healed)))]

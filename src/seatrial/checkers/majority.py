@@ -96,7 +96,7 @@ class MajorityServes:
     def _judged_parts(self, evidence: Evidence) -> Iterator[_Outage]:
         """Yield the parts of each outage of a minority in which no other fault can explain an error."""
         for outage in _outages(evidence):
-            if 2 * len(outage.nodes) >= len(evidence.nodes):
+            if not evidence.members_at(outage.begin_ns).can_spare(outage.nodes):
                 continue
             if outage.fault.id in self.record.faults:
                 yield from _between(outage, _losses_of_majority(outage, evidence))
@@ -127,7 +127,7 @@ def _between(outage: _Outage, interruptions: Iterable[tuple[int, int]]) -> Itera
 def _losses_of_majority(outage: _Outage, evidence: Evidence) -> Iterator[tuple[int, int]]:
     """Yield the interval of each other outage that, together with this one, leaves no majority."""
     for other in _outages(evidence):
-        if 2 * len({*outage.nodes, *other.nodes}) >= len(evidence.nodes):
+        if not evidence.members_at(outage.begin_ns).can_spare({*outage.nodes, *other.nodes}):
             yield other.begin_ns, other.end_ns
 
 
@@ -179,8 +179,9 @@ def _doubt_of(stall: _Outage) -> str:
 
 def _has_each_group_a_majority(stall: _Outage, evidence: Evidence) -> bool:
     replicas: dict[str, set[int]] = {}
+    voters = evidence.members_at(stall.begin_ns).voters
     for sample in evidence.statuses:
-        if sample.error is None:
+        if sample.error is None and sample.node in voters:
             replicas.setdefault(sample.group, set()).add(sample.node)
     return all(2 * len(nodes.intersection(stall.nodes)) < len(nodes) for nodes in replicas.values())
 

@@ -38,14 +38,15 @@ class ReplicaEquality:
         if not evidence.statuses:
             return Findings(self.name).verdict({}, doubt="nothing to check: no node reported its status")
         anomalies, compared = _divergences(evidence.statuses)
-        behind = _behind_at_the_end(evidence)
+        of_members = evidence.without_former_members()
+        behind = _behind_at_the_end(of_members)
         found = Findings(self.name, anomalies)
         stats = {"compared": compared, "divergences": len(anomalies), "behind": len(behind)}
         if behind and not anomalies:
             listed = tuple(behind[:LISTED_MAX])
             return replace(found.verdict(stats, doubt="; ".join(one.message for one in listed)), anomalies=listed)
         if compared:
-            return replace(found.verdict(stats), reason="; ".join(_left_out(evidence.statuses)[:LISTED_MAX]))
+            return replace(found.verdict(stats), reason="; ".join(_left_out(of_members.statuses)[:LISTED_MAX]))
         replicas = {(sample.group, sample.node) for sample in evidence.statuses}
         if len(replicas) > len({group for group, _ in replicas}):
             return found.verdict(stats, doubt="no two nodes reported a digest at the same applied index")

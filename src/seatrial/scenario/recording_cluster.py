@@ -137,7 +137,6 @@ class RecordedCluster(Cluster):
     has_links = _shared("has_links")
     has_engine = _shared("has_engine")
     has_packets = _shared("has_packets")
-    unsupported_reason = _forwarded(Cluster.unsupported_reason)
     node_state = _forwarded(Cluster.node_state)
     last_command = _forwarded(Cluster.last_command)
     process_state = _forwarded(Cluster.process_state)
@@ -157,6 +156,11 @@ class RecordedCluster(Cluster):
     sent_messages = _forwarded(Cluster.sent_messages)
     _seen = _forwarded(Cluster._seen)
     _ask = _forwarded(Cluster._ask)
+
+    def unsupported_reason(self, need: str) -> str | None:
+        if need == "removal":
+            return "a test removes a member with `cluster.members.remove`"
+        return self._inner.unsupported_reason(need)
 
     # -- any fault
 

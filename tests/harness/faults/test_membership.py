@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 from tests.harness.trial.live.in_memory import in_virtual_time, seconds_of
 
+from seatrial.harness.cluster.cues import Cues
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.faults.membership import MembershipUnchanged, change_members
@@ -23,6 +24,8 @@ class Members:
 
     nodes = (1, 2, 3)
     driver = SimpleNamespace(start_timeout=None)
+
+    cues = Cues()
 
     def __init__(self, log, refusals, leader=2):
         self.log, self.refusals, self.leader, self.has_refused = log, refusals, leader, False

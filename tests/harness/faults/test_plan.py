@@ -188,6 +188,7 @@ def test_where_nobody_tells_who_leads_only_faults_at_leaders_are_refused() -> No
 
 def test_all_kinds_are_those_that_the_cluster_can_suffer() -> None:
     of_drivers = ("maintenance", "invalid-requests", "transfer-leadership", "replace-node", "wipe", "upgrade")
+    of_drivers += ("remove-member", "add-member")
     of_requests = ("request-error", "drop-response", "drop-request", "delay-response", "rebalance", "fence-producer")
     of_requests += ("delay-request",)
     assert set(FAULTS) - set(

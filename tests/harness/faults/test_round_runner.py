@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from seatrial.harness.cluster.connectivity import Cuts
+from seatrial.harness.cluster.standings import Standings
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.round_runner import ActiveFault, RoundRunner
 from seatrial.harness.faults.rounds import Pivot, Restarted, Round, RoundOutcome, Rounds, Shape
@@ -13,7 +14,7 @@ from seatrial.sim import simulate
 SPLIT = Round(shape=Shape.SPLIT)
 
 
-class World:
+class World(Standings):
     """Nodes of which the lowest with a majority takes over from a leader without one. It logs what it is asked."""
 
     has_links = True

@@ -35,14 +35,13 @@ from seatrial.harness.cluster.status import (
     NodeStatus,
     StatusByNode,
     agreed_leader,
-    majority_of,
     shard_leaders,
     without_claims_of,
 )
 from seatrial.harness.cluster.survival import Survival
 from seatrial.history import Assertion
 from seatrial.lifetimes.cancellation import cancel_and_wait
-from seatrial.membership import Membership, Standing
+from seatrial.membership import Membership
 from seatrial.text.surrogates import encodable
 
 T = TypeVar("T")
@@ -118,7 +117,6 @@ class Cluster(NodeGroup):
         # Further environment variables for a node's next start only.
         self.next_environment: dict[int, Mapping[str, str]] = {}
         self.may_exit: Counter[int] = Counter()  # For each node, the number of active faults that allow it to exit.
-        self.standings: dict[int, Standing] = {}  # The faults that remove or add a node record its standing here.
 
     def unsupported_reason(self, need: str) -> str | None:
         """Return why this cluster lacks a capability, or None if it has it.
@@ -141,17 +139,6 @@ class Cluster(NodeGroup):
             lack = filters_lack(self.driver, has_namespaces=self.has_packets, has_engine=self.has_engine)
             return None if self.driver.test_hooks else lack
         return self.machines.unsupported_reason(need)
-
-    # -- members
-
-    @property
-    def membership(self) -> Membership:
-        """The current members. `nodes` also has the nodes that a fault has removed, which may still be running."""
-        membership = Membership(self.nodes)
-        for node, standing in self.standings.items():
-            if node in self.nodes:
-                membership = membership.changed(node, standing)
-        return membership
 
     # -- unexpected exits
 
@@ -411,14 +398,18 @@ class Cluster(NodeGroup):
         return self.links.applied("reset_peer", {"timeout": 0}, links)
 
     def connected_majority(self) -> tuple[int, ...] | None:
-        """Return a majority of running nodes that are all connected in both directions, or None if there is none."""
-        running = self.running()
-        if self.has_links:
-            return connected_majority(self.nodes, running, self.links.cuts)
-        return running if len(running) >= majority_of(len(self.nodes)) else None
+        """Return a majority of running members that are all connected in both directions, or None if there is none."""
+        return self.majority_under(self.membership)
+
+    def majority_under(self, membership: Membership) -> tuple[int, ...] | None:
+        """Return what `connected_majority` would if the cluster had these members."""
+        voters = membership.possible_voters
+        running = tuple(node for node in self.running() if node in voters)
+        connected = connected_majority(voters, running, self.links.cuts) if self.has_links else running
+        return connected if membership.is_majority(connected or ()) else None
 
     async def heal_everything(self, timeout: float) -> None:
-        """Heal every link, and resume or start every node.
+        """Heal every link, and resume or start every node that has not been removed.
 
         Args:
             timeout: The time limit in seconds.
@@ -502,10 +493,12 @@ class Cluster(NodeGroup):
 
     def leaders_in(self, statuses: StatusByNode, group: str | None = None) -> dict[str, int]:
         """Return the confirmed leader of `group`, or else of the default group or of each shard, by group."""
+        voters = self.membership.possible_voters
+        statuses = {node: answers for node, answers in statuses.items() if node in voters}
         if self.driver.sharded:
             return {name: leader for name, leader in shard_leaders(statuses).items() if group in (None, name)}
         name = group or self.driver.group
-        return {} if (leader := agreed_leader(statuses, name, self.nodes)) is None else {name: leader}
+        return {} if (leader := agreed_leader(statuses, name, voters)) is None else {name: leader}
 
     async def wait_for_leader(
         self,
@@ -549,7 +542,7 @@ class Cluster(NodeGroup):
         return await self.wait_until(f"leader of group {name}{whom}", timeout, decide)
 
     async def wait_for_consensus(self, timeout: float) -> None:
-        """Wait until all nodes respond and agree on each group's leader, term, commit index and applied index.
+        """Wait until all members respond and agree on each group's leader, term, commit index and applied index.
 
         Args:
             timeout: The time limit in seconds.
@@ -561,7 +554,9 @@ class Cluster(NodeGroup):
         consensus = Consensus()
 
         def decide(statuses: StatusByNode) -> bool | None:
-            return True if consensus.disagreement(statuses, self.nodes) is None else None
+            replicas = self.membership.replicas
+            of_replicas = {node: answers for node, answers in statuses.items() if node in replicas}
+            return True if consensus.disagreement(of_replicas, replicas) is None else None
 
         await self.wait_until("consensus of all nodes", timeout, decide)
 

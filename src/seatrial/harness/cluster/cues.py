@@ -27,7 +27,7 @@ class CueKind(StrEnum):
     SYNC = "sync"  # only under the engine
     ELECTION = "election"  # A node's status names a leader in a new term.
     COMMIT = "commit"  # A write has been acknowledged.
-    OPERATION = "operation"  # A client sends a declared operation that changes state.
+    OPERATION = "operation"  # A client sends a declared operation that changes state, or a fault a change of members.
     RECOVERY = "recovery"  # One of the storm's faults has ended.
     CLOCK = "clock"  # The storm's own timer has expired.
     START = "start"  # The storm begins.

@@ -24,7 +24,9 @@ from seatrial.inputs.system_names import shown_name
 OPERATIONS: Final = {
     "invalid-requests": ("send_invalid_requests",),
     "transfers": ("transfer_leadership",),
+    "removal": ("remove_member",),
     "membership": ("remove_member", "add_member"),
+    "learners": ("add_learner", "promote_learner"),
 }
 DRIVER_NEEDS: Final = ("leaders", "maintenance", "failpoints", "upgrades", *OPERATIONS)  # These depend on the driver.
 # For each library, the variables that set failpoints at start-up and that start its HTTP server.
@@ -187,6 +189,10 @@ class Driver:
     survives_disk_loss: bool = False  # True if one node may return with an empty disk; a search then injects `wipe`
     # False if writes may stop while a minority of the nodes is away, as with a fixed primary or chain replication.
     majority_serves: bool = True
+    # What a removed node does. "running": it may keep running, and may return stale data. "refusing": it may keep
+    # running, and must never return stale data. "stopped": it must be stopped as soon as it has been removed.
+    removed_nodes: Literal["running", "refusing", "stopped"] = "running"
+    members_min: int = 2  # The fault `remove-member` leaves at least this many members, and a majority of all nodes.
     # Whether a declared or maintenance operation of a healthy cluster may outlast the convergence timeout.
     allows_slow_operations: bool = False
     stops_promptly: bool = True  # False if a node of a healthy cluster may need over 30 s to exit after SIGTERM
@@ -451,9 +457,9 @@ class Driver:
         raise NotImplementedError
 
     async def remove_member(self, node: Node, leader: Node) -> None:
-        """Remove a node from the cluster, for the fault `replace-node`.
+        """Remove a node from the cluster, for the faults `remove-member` and `replace-node`.
 
-        An exception causes a retry.
+        Return only once the change is committed. An exception causes a retry, so the node may already be removed.
         """
         raise NotImplementedError
 
@@ -464,6 +470,14 @@ class Driver:
         7 s, because some systems add only a node that runs. So if `start` must know that the node joins, record that
         before sending the request.
         """
+        raise NotImplementedError
+
+    async def add_learner(self, node: Node, leader: Node) -> None:
+        """Like `add_member`, but add the node without a vote. The fault `add-member` then promotes it."""
+        raise NotImplementedError
+
+    async def promote_learner(self, node: Node, leader: Node) -> None:
+        """Give a vote to a learner that has caught up. An exception causes a retry."""
         raise NotImplementedError
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
@@ -492,7 +506,7 @@ def driver_lacks(driver: Driver, need: str) -> str | None:
         return None if driver.maintenance else f"the driver of {shown_name(driver.name)} has no maintenance operation"
     if reason := operations_lack(driver, need):
         return reason
-    if driver.tells_leader or need not in ("leaders", "transfers", "membership"):
+    if driver.tells_leader or need not in ("leaders", "transfers", "removal", "membership"):
         return None
     return f"the driver of {driver.name} does not report its leader (the method `status`, or [status] in a TOML file)"
 
@@ -503,9 +517,14 @@ def operations_lack(driver: Driver, need: str) -> str | None:
     return f"the driver of {shown_name(driver.name)} does not implement {missing}" if missing else None
 
 
+def options_enabling(driver: Driver, need: str) -> Mapping[str, str]:
+    """Return the options with which a system must start to have a capability."""
+    return driver.options_for.get("membership" if need == "removal" else need, {})
+
+
 def options_lack(driver: Driver, need: str) -> str | None:
     """Return why a system that has been started with its driver's options lacks a capability, or None."""
-    for name, value in driver.options_for.get(need, {}).items():
+    for name, value in options_enabling(driver, need).items():
         if str(driver.options.get(name)).lower() != value.lower():
             return f"{shown_name(driver.name)} was started without the option {name}={value}"
     return None

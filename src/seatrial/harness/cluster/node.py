@@ -84,6 +84,7 @@ class Node:
         http, kafka, endpoints: The addresses at which clients reach it.
         clients: The address of the proxy in front of each client port, if there is one.
         advertised: The peer address that the others use for a node that joins a running cluster; otherwise "".
+        removed: The nodes that a fault has removed from the cluster. They are still among the `peers`.
         ready: A URL that returns 2xx when the node is ready, if the system has one.
         sessions: Whether the system applies a write once if it is repeated with the same Seatrial-Client-Id and
             Seatrial-Sequence headers. Clients retry writes only if this is set.
@@ -101,6 +102,7 @@ class Node:
     endpoints: Mapping[str, str] = field(default_factory=dict)
     clients: Mapping[str, str] = field(default_factory=dict)
     advertised: str = ""
+    removed: tuple[int, ...] = ()
     ready: str | None = None
     sessions: bool = False
     serves: Literal["all", "leader"] | None = "all"

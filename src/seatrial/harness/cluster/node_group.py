@@ -5,13 +5,14 @@ Invariant: a call returns only when its effect has been observed, or raises with
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.node import Node
+from seatrial.harness.cluster.standings import Standings
 from seatrial.lifetimes.cancellation import finish_all
 
 TERMINATE_TIMEOUT_S = 10.0
@@ -46,10 +47,9 @@ class ExitReport:
     grace_s: float = 0.0  # The time that a fault gave the node to exit by itself.
 
 
-class NodeGroup(ABC):
+class NodeGroup(Standings):
     """The lifecycle operations on a cluster's nodes. `unexpected_exits` lists unrequested exits, oldest first."""
 
-    nodes: tuple[int, ...]
     # The further fault targets of a Compose project. They are numbered after `nodes`, and have their own majorities.
     services: tuple[int, ...] = ()
     unexpected_exits: list[NodeExited]
@@ -168,7 +168,7 @@ class NodeGroup(ABC):
             DeadlineExceeded: The node was not ready in time.
         """
         down = [node for node in self.all_nodes if self.node_state(node).state == "down"]
-        await finish_all(self.start(node, timeout) for node in down)
+        await finish_all(self.start(node, timeout) for node in down if self.is_meant_to_run(node))
 
     async def kill_all(self) -> tuple[ExitReport, ...]:
         """Kill all nodes that are up, concurrently."""

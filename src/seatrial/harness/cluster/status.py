@@ -33,6 +33,11 @@ class NodeStatus:
     incarnation: int | None = None
     error: str | None = None
 
+    @property
+    def position(self) -> int | None:
+        """The applied index, or else the commit index."""
+        return self.commit_index if self.last_applied is None else self.last_applied
+
     def describe(self) -> str:
         """Format the status as one line."""
         if self.error is not None:

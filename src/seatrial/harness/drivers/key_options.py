@@ -31,6 +31,8 @@ KEYS: Final = (
     "leaderless",
     "leaders_share_terms",
     "majority_serves",
+    "members_min",
+    "removed_nodes",
     "restart_after_clock_faults",
     "restart_after_disk_errors",
     "restart_needs_all_nodes",

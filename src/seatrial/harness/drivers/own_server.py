@@ -146,6 +146,14 @@ class OwnDriver(Driver):
             url = f"{self.http(node)}/api/v1/raft/groups/{status.group}/snapshot"
             await fetch("POST", url if "/" in str(status.group) else f"{url}?keep=0")
 
+    async def remove_member(self, node: Node, leader: Node) -> None:
+        """The server first moves the node's replicas away. It never uses an id again, so no node can be added back."""
+        members = f"{self.http(leader)}/api/v1/members"
+        await fetch("DELETE", f"{members}/{node.id}")
+        report = await fetch_json("GET", members)
+        if report.get("moving") or any(member["node_id"] == node.id for member in report["members"]):
+            raise NoAnswer(f"the removal is waiting for {report.get('waiting_for') or 'replicas to move'}")
+
     async def status(self, node: Node) -> Sequence[Status]:
         info = await fetch_json("GET", f"{self.http(node)}/api/v1/raft/info")
         try:

@@ -266,8 +266,9 @@ class TomlDriver(Driver):
 
     def start(self, node: Node) -> Sequence[object]:
         system, words = self._system, self._words.of_node(node)
-        if node.id == 1 and node.directory in self._replaced:
-            words = {**words, **self._words.of_first(node, 2)}
+        if 1 in node.removed or (node.id == 1 and node.directory in self._replaced):
+            members = [peer for peer in sorted(node.peers) if peer not in (node.id, *node.removed)]
+            words = {**words, **self._words.of_first(node, members[0])}
         is_first = not any(node.directory.iterdir())
         for name, content in self._files.items() if is_first else ():
             path = node.directory / name
@@ -376,6 +377,13 @@ class TomlDriver(Driver):
     async def add_member(self, node: Node, leader: Node) -> None:
         self._replaced.add(node.directory)
         await self._perform(self._system.actions["add_member"], leader, node)
+
+    async def add_learner(self, node: Node, leader: Node) -> None:
+        self._replaced.add(node.directory)
+        await self._perform(self._system.actions["add_learner"], leader, node)
+
+    async def promote_learner(self, node: Node, leader: Node) -> None:
+        await self._perform(self._system.actions["promote_learner"], leader, node)
 
     async def _perform(self, action: str | Sequence[str], node: Node, other: Node | None = None) -> str:
         """POST to a URL or run a command, and return the output."""

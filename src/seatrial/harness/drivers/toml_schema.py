@@ -26,7 +26,7 @@ from seatrial.inputs.suggestions import nearest, unknown_name_message
 
 DAY_S: Final = 24 * 3600
 IMAGE_KEYS: Final = ("entrypoint", "user", "data", "working_dir", "stop_signal")  # fields of `Container`
-DRIVER_METHODS: Final = tuple(method for methods in OPERATIONS.values() for method in methods)
+DRIVER_METHODS: Final = tuple(dict.fromkeys(method for methods in OPERATIONS.values() for method in methods))
 
 # The description of a type completes the sentence "KEY must be ...".
 Text = Annotated[str, Meta(description="text in quotes")]
@@ -215,6 +215,10 @@ class SystemFile(Table, frozen=True):
     leaders_share_terms: Annotated[bool | None, Meta(description="true or false")] = None
     allows_slow_operations: Flag = False
     majority_serves: Flag = True
+    removed_nodes: Annotated[
+        Literal["running", "refusing", "stopped"], Meta(description='"running", "refusing" or "stopped"')
+    ] = "running"
+    members_min: Annotated[int, Meta(ge=2, description="a number of nodes, at least 2")] = 2
     stops_promptly: Flag = True
     supports_deletion: Annotated[bool | None, Meta(description="true or false")] = None
     write_quota: Annotated[Annotated[int, Meta(ge=1)] | None, Meta(description="a number of writes, such as 4096")] = (

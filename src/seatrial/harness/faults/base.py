@@ -395,7 +395,7 @@ async def _restart_for_recovery(fault: Fault, cluster: Cluster, injection: Injec
 
 async def start_again(cluster: Cluster, targets: Sequence[int]) -> None:
     """Start all stopped targets concurrently, because some systems are only ready once a majority is up."""
-    down = [node for node in targets if cluster.node_state(node).state == "down"]
+    down = [node for node in targets if cluster.node_state(node).state == "down" and cluster.is_meant_to_run(node)]
     await asyncio.gather(*(_start(cluster, node) for node in down))
 
 
@@ -435,13 +435,18 @@ async def choose_nodes(
         if unknown := sorted(set(target) - {*cluster.nodes, *cluster.driver.named_nodes.values()}):
             raise NoTarget(f"there is no node {unknown[0]}; the cluster has {list(cluster.nodes)}")
         return target
-    leader, running = None, cluster.running()
+    members = cluster.membership
+    if target is Target.REMOVED and not (members.removed or members.undecided):
+        raise CannotRunHere("no node has been removed: inject remove-member first")
+    leader, running = None, cluster.running_members()
     if target in NEED_LEADER:
         try:
             _, leader, running = await choose_group(cluster, rng, LEADER_TIMEOUT_S)
         except DeadlineExceeded as error:
             raise NoTarget(f"there was no leader for {LEADER_TIMEOUT_S:g} s") from error
-    view = View(nodes=cluster.nodes, running=running, leader=leader, room=room, previous=previous)
+    view = View(
+        nodes=members.voters, running=running, leader=leader, room=room, previous=previous, removed=members.removed
+    )
     targets = choose(target, view, rng)
     if not targets:
         raise NoTarget(f"no node matches the target {target}; the running nodes are {list(cluster.running())}")
@@ -449,19 +454,19 @@ async def choose_nodes(
 
 
 async def choose_group(cluster: Cluster, rng: Rng, timeout: float) -> tuple[str | None, int, tuple[int, ...]]:
-    """Wait for a running leader. Return its group, its id and the group's running nodes. Raises DeadlineExceeded.
+    """Wait for a running leader. Return its group, its id and the group's running members. Raises DeadlineExceeded.
 
     The group is a random shard, or None if the system has no shards.
     """
     if not cluster.driver.sharded:
-        return None, await cluster.wait_for_leader(timeout, among=cluster.running()), cluster.running()
+        return None, await cluster.wait_for_leader(timeout, among=cluster.running()), cluster.running_members()
 
     def decide(statuses: StatusByNode) -> tuple[str, int, tuple[int, ...]] | None:
         # Sort by node, because the names of shards can be random.
         if not (leaders := sorted(cluster.leaders_in(statuses).items(), key=lambda shard: shard[1])):
             return None
         shard, leader = rng.choice(leaders)
-        return shard, leader, tuple(of_group(statuses, shard))
+        return shard, leader, tuple(filter(cluster.is_meant_to_run, of_group(statuses, shard)))
 
     return await cluster.wait_until("leader of any shard", timeout, decide)
 

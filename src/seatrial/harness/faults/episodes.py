@@ -77,6 +77,7 @@ class Setting:
         has_registers: Whether a workload writes keys, so that writes can show which node acknowledges them.
         is_leaderless: Whether the system declares that it has no leader.
         has_sole_writer: Whether an earlier run has shown that only one node acknowledges writes.
+        members_min: The fewest members that a lasting removal may leave.
     """
 
     nodes: int
@@ -98,6 +99,7 @@ class Setting:
     has_registers: bool = False
     is_leaderless: bool = False
     has_sole_writer: bool = False
+    members_min: int = 2
 
     @property
     def can_probe_leader(self) -> bool:
@@ -217,7 +219,8 @@ def untargeted(choices: Sequence[Choice], is_wanted: Callable[[Choice], bool]) -
     """Return the kinds of the choices that satisfy `is_wanted` and have no fixed target, the preferred kind first.
 
     Crashes come before freezes, and those before other faults. Among them, abrupt faults come before graceful ones, and
-    faults that keep unsynced data before those that lose it.
+    faults that keep unsynced data before those that lose it. The changes of members are omitted, because they outlast
+    an episode.
     """
     order_of_definition = [*FAULTS.values(), Fault]
 
@@ -231,7 +234,7 @@ def untargeted(choices: Sequence[Choice], is_wanted: Callable[[Choice], bool]) -
         )
 
     wanted = [choice for choice in dict.fromkeys(choices) if choice.target is None and is_wanted(choice)]
-    return [choice.kind for choice in sorted(wanted, key=rank)]
+    return [choice.kind for choice in sorted(wanted, key=rank) if not choice.has(Trait.CHANGES_MEMBERS)]
 
 
 def beyond_budget(fault: PlannedFault) -> PlannedFault:

@@ -3,10 +3,10 @@
 This module injects the faults and records them. `timetable` decides when, and `outages` on which nodes.
 
 Invariants:
-- However the plan ends (completion, `stop`, cancellation or a failed fault), every fault is undone. All nodes are then
-  up and all links healthy, or DeadlineExceeded reports what is not.
+- However the plan ends (completion, `stop`, cancellation or a failed fault), every fault is undone. All members are
+  then up and all links healthy, or DeadlineExceeded reports what is not.
 - Unless the plan is cancelled, each of its faults has an `inject` or a `skip` event.
-- At most a minority of the nodes is out at once, unless the plan allows more.
+- At most a minority of the members is out at once, unless the plan allows more.
 - Faults that name the same node start in their planned order. If one is late, the next is delayed as much.
 - A system call that triggers a fault is held until the fault has begun.
 """
@@ -32,7 +32,7 @@ from seatrial.harness.cluster.snapshots import has_snapshot
 from seatrial.harness.cluster.sole_writer import SeveralWriters
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, choose_nodes, injected
-from seatrial.harness.faults.membership import NOT_A_MEMBER, MembershipUnchanged
+from seatrial.harness.faults.membership import MembershipUnchanged
 from seatrial.harness.faults.observer import Observer
 from seatrial.harness.faults.outages import Never, Outages, Stopped, Unassumed
 from seatrial.harness.faults.plan import BACKLOGS, SERVED_LOADS, FaultPlan, Load, PlannedFault
@@ -58,7 +58,7 @@ HOLD_S = 0.5
 # An ordered fault may wait for other nodes to come back, or for a majority. After this long, the later faults proceed
 # without it, because they may be what it is waiting for.
 BLOCKED_S = 2.0
-LASTING_ERRORS = (Never, FaultFailed, CannotRunHere, SeveralWriters)
+LASTING_ERRORS = (Never, FaultFailed, CannotRunHere, SeveralWriters, MembershipUnchanged)
 
 
 async def run_plan(
@@ -401,6 +401,8 @@ class _Nemesis:
             except ClusterError as error:
                 what = f"{fault.name} {targets}" if targets else fault.name
                 skipped = {"description": what, "targets": targets, "reason": str(error)}
+                if isinstance(error, MembershipUnchanged):
+                    skipped["evidence"] = error.evidence
                 if isinstance(error, Unassumed):
                     skipped["evidence"] = {NOT_TESTED: str(error)}
                     if turn.target is Target.ALL:
@@ -557,10 +559,10 @@ class _Nemesis:
             if injection is None:
                 raise
             reason = str(error)
-            if not isinstance(error, NodeExited | StartTimedOut):  # The checkers judge a node that does not restart.
-                turn.evidence["undo_failed"] = True
             if isinstance(error, MembershipUnchanged):
-                turn.evidence[NOT_A_MEMBER] = error.node
+                turn.evidence |= error.evidence
+            elif not isinstance(error, NodeExited | StartTimedOut):  # The checkers judge a node that does not restart.
+                turn.evidence["undo_failed"] = True
         except asyncio.CancelledError:
             reason = "the run was ended"
             raise

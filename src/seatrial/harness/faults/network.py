@@ -339,7 +339,7 @@ class Bridge(Cut):
     targets: ClassVar[tuple[Target, ...]] = (Target.HALF,)
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
-        bridge = rng.choice(cluster.others(*targets))
+        bridge = rng.choice([node for node in cluster.others(*targets) if cluster.is_meant_to_run(node)])
         far = node_names(cluster.others(bridge, *targets))
         links = [link for link in cluster.links_between(targets) if bridge not in link]
         description = f"split {node_names(targets)} from {far}; node {bridge} reaches both ({self.mode})"

@@ -19,7 +19,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.faults.base import LEADER_TIMEOUT_S, Effect, Fault, Period, choose_group, start_again
-from seatrial.harness.faults.membership import add_member, change_members
+from seatrial.harness.faults.membership import add_removed, begin_removal, remove
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.system_names import shown_name
@@ -162,7 +162,7 @@ class TransferLeadership(Fault):
 
         async def transfer_to_stopped() -> None:
             _, leader, _ = await choose_group(cluster, rng, LEADER_TIMEOUT_S)
-            if not (stopped := sorted(set(cluster.nodes).difference(cluster.running()))):
+            if not (stopped := sorted(set(cluster.membership.voters).difference(cluster.running()))):
                 raise ClusterError("every node is running")
             await cluster.operate("transfer_leadership", leader, rng.choice(stopped))
             effect.counted["transfers_begun"] += 1
@@ -210,7 +210,8 @@ class ReplaceNode(Wipe):
     may_exit: ClassVar[bool] = True  # A node may exit when it learns of its removal.
 
     async def leave(self, cluster: Cluster, node: int) -> None:
-        await change_members(cluster, "remove_member", node)
+        await begin_removal(cluster, node, members_min=self.nodes_min - 1)
+        await remove(cluster, node)
 
     async def join(self, cluster: Cluster, node: int) -> None:
-        await add_member(cluster, node)
+        await add_removed(cluster, node)

@@ -1,6 +1,6 @@
 """Chooses the targets of a plan's faults, and tracks which nodes they make unavailable.
 
-Invariant: at most a minority of the nodes is out at once, unless a fault is planned as `over_budget`.
+Invariant: at most a minority of the current members is out at once, unless a fault is planned as `over_budget`.
 """
 
 from __future__ import annotations
@@ -10,11 +10,13 @@ from collections.abc import Callable
 from functools import partial
 
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.faults.base import Fault, NoTarget, choose_nodes
 from seatrial.harness.faults.episodes import is_crash
 from seatrial.harness.faults.plan import PlannedFault
-from seatrial.harness.faults.targets import Target, budget_of
+from seatrial.harness.faults.targets import Role, Target, budget_of
+from seatrial.text.wording import node_names
 
 # The minimum pause between healing one fault and starting a fault that was waiting for it.
 CALM_S = 0.3
@@ -62,7 +64,9 @@ class Outages:
         """Choose targets so that at most a minority is unavailable, waiting if necessary. Raises NoTarget."""
         if planned.target is Target.SAME and not self.previous:
             raise Never("the target `same` requires an earlier fault")
-        choose = partial(choose_nodes, planned.target, self._cluster, rng, previous=self.previous)
+        choose = partial(
+            choose_nodes, self._without_removed(planned, fault), self._cluster, rng, previous=self.previous
+        )
         if not fault.takes_out or planned.over_budget:
             if fault.takes_out and not planned.ordered and planned.when is None:
                 await self._others_healed(planned)
@@ -79,7 +83,7 @@ class Outages:
                 await asyncio.sleep(POLL_S)
                 targets = await choose()
         else:
-            budget, needed = budget_of(len(self._cluster.nodes)), 1
+            needed = 1
             while True:
                 room = await self._room(needed, deadline_ns, 0 if planned.when else CALM_S)
                 targets = await choose(room=room)
@@ -89,13 +93,14 @@ class Outages:
                         raise Stopped
                     await asyncio.sleep(POLL_S)
                     continue
+                budget = self._budget()
                 left = budget - len(self._lost() - set(targets))
                 if len(targets) <= left:
                     break
                 if len(targets) > budget or self._now_ns() >= deadline_ns:
                     raise Never(
-                        f"it would make {len(targets)} of {len(self._cluster.nodes)} nodes unavailable, but "
-                        f"the budget allows only {max(0, left)} more; nodes {sorted(self._lost())} are "
+                        f"it would make {len(targets)} of {len(self._cluster.membership.voters)} nodes unavailable, "
+                        f"but the budget allows only {max(0, left)} more; nodes {sorted(self._lost())} are "
                         "already down"
                     )
                 needed = len(targets)
@@ -106,12 +111,25 @@ class Outages:
                 self.overlapped |= {number, *others}
             self._out[number] = targets
             self._planned_end_ns[number] = (planned.at_us + planned.duration_us) * 1000
-        self.previous = targets
+        if Trait.CHANGES_MEMBERS not in fault.traits:  # A change may come between two faults that belong together.
+            self.previous = targets
         return targets
+
+    def _without_removed(self, planned: PlannedFault, fault: Fault) -> Target | Role | tuple[int, ...]:
+        """Return a fault's target without the nodes that are gone for good. Raises Never if it names no others."""
+        if not isinstance(planned.target, tuple) or Target.REMOVED in fault.targets:
+            return planned.target
+        gone = [node for node in self._cluster.membership.removed if self._is_down(node) and node not in self._hit()]
+        if remaining := tuple(node for node in planned.target if node not in gone):
+            return remaining
+        raise Never(f"{node_names(planned.target)} had been removed from the members")
+
+    def _budget(self) -> int:
+        return budget_of(len(self._cluster.membership.voters))
 
     async def _require_survival(self, fault: Fault, targets: tuple[int, ...]) -> None:
         """Raise Unassumed if the fault would take out a majority, and the system is not known to survive that."""
-        if len(self._lost().union(targets)) <= budget_of(len(self._cluster.nodes)):
+        if len(self._lost().union(targets)) <= self._budget():
             return
         await self._cluster.survival.await_first_data(fault.traits)
         if objection := self._cluster.survival.objection(fault.traits):
@@ -138,8 +156,8 @@ class Outages:
         Also wait until `calm_s` seconds have passed since the last fault healed. Return how many more nodes can be made
         unavailable. Raises NoTarget at the deadline, or Stopped if the plan is stopped.
         """
-        budget = budget_of(len(self._cluster.nodes))
-        while (room := budget - len(self._lost())) < needed or self._now_ns() < self._healed_ns + int(calm_s * 1e9):
+        calm_ns = int(calm_s * 1e9)
+        while (room := self._budget() - len(self._lost())) < needed or self._now_ns() < self._healed_ns + calm_ns:
             if self._stop.is_set():
                 raise Stopped
             if self._now_ns() >= deadline_ns:
@@ -151,8 +169,8 @@ class Outages:
         return self._cluster.node_state(node).state == "down"
 
     def _lost(self) -> set[int]:
-        """Return the nodes that are not running or are made unavailable by an active fault."""
-        return self._hit() | (set(self._cluster.nodes) - set(self._cluster.running()))
+        """Return the possible voters that are not running, and the nodes that an active fault makes unavailable."""
+        return self._hit() | (set(self._cluster.membership.possible_voters) - set(self._cluster.running()))
 
     def _hit(self) -> set[int]:
         return {node for targets in self._out.values() for node in targets}

@@ -16,12 +16,13 @@ from typing import Final, Protocol
 
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.cluster.status import NodeStatus, majority_of
+from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.episodes import WITHOUT_MAJORITY_US
 from seatrial.harness.faults.network import Partition, Reorder
 from seatrial.harness.faults.rounds import (
     PAST_SNAPSHOT,
+    Change,
     Pivot,
     PlayedRound,
     Restarted,
@@ -113,6 +114,7 @@ class RoundRunner:
         self._acknowledged = 0
         self._begun: list[ActiveFault] = []
         self._cuts: list[ActiveFault] = []
+        self._removals: dict[int, ActiveFault] = {}  # by node
         self._killed: tuple[int, ActiveFault] | None = None
 
     async def run(self, duration_s: float) -> None:
@@ -165,6 +167,8 @@ class RoundRunner:
             return False
         outcome = RoundOutcome.NO_LEADER
         killed_before = self._killed
+        if planned.changing_fault is not None:
+            await self._change_members(planned, planned.changing_fault)
         if leader := await self._await_leader(LEADER) or await self._leader_without_reads(planned):
             outcome = await self._serve(planned, leader)
         else:
@@ -180,18 +184,48 @@ class RoundRunner:
         record.outcome = RoundOutcome.FAULT_MISSING if record.obstacle else outcome
         return True
 
+    # -- members
+
+    async def _change_members(self, planned: Round, fault: Fault) -> None:
+        """Begin a change, and give it some time. If it needs longer, it goes on during the next rounds."""
+        cluster, record = self._cluster, self._record
+        leader = await self._await_leader(LEADER)
+        if leader is None or (planned.change is Change.ADD and not self._removals):
+            record.obstacle = f"{fault.name} was not injected: {'no node was removed' if leader else 'no node led'}"
+            return
+        if planned.change is Change.ADD:
+            await _end([*self._removals.values()])
+            node, _ = self._removals.popitem()
+            record.added = node if await self._inject(fault, (node,)) else None
+        else:
+            followers = [node for node in self._in_order(planned) if node != leader.node]
+            node = followers[-1] if planned.change is Change.REMOVE_FOLLOWER else leader.node
+            if removal := await self._inject(fault, (node,)):
+                record.removed, self._removals[node] = node, removal
+        deadline_ns = self._now_ns() + int(LEADER * self._failover_s * 1e9)
+        while cluster.membership.undecided and self._now_ns() < deadline_ns:
+            await self._pause(POLL)
+        record.membership = cluster.membership
+
+    def _ranked(self) -> list[int]:
+        """Return the members by their ranks: the last leader, the earlier ones, and then the others."""
+        return list(filter(self._cluster.is_meant_to_run, dict.fromkeys([*self._leaders, *self._cluster.nodes])))
+
+    def _in_order(self, planned: Round) -> list[int]:
+        ranked = self._ranked()
+        chosen = [ranked[rank] for rank in planned.order if rank < len(ranked)]
+        return list(dict.fromkeys([*chosen, *ranked]))
+
     # -- nodes and links
 
     def _arranged(self, planned: Round, statuses: Mapping[int, NodeStatus]) -> list[int]:
-        """Return the pivot, and then the other nodes in the round's order."""
-        ranked = list(dict.fromkeys([*self._leaders, *self._cluster.nodes]))
-        chosen = [ranked[rank] for rank in planned.order if rank < len(ranked)]
-        ordered = list(dict.fromkeys([*chosen, *ranked]))
+        """Return the pivot, and then the other members in the round's order."""
+        ranked, ordered = self._ranked(), self._in_order(planned)
         followers = [node for node in ordered if node != ranked[0]]
         if planned.pivot is Pivot.LEADER:
             pivot = ranked[0]
         elif planned.pivot is Pivot.PREVIOUS:
-            pivot = self._leaders[1] if len(self._leaders) > 1 else followers[0]
+            pivot = ranked[1] if ranked[1] in self._leaders else followers[0]
         else:
             pivot = min(followers, key=lambda node: _position(statuses.get(node)) or 0)
         return [pivot, *(node for node in ordered if node != pivot)]
@@ -199,7 +233,8 @@ class RoundRunner:
     async def _connect(self, planned: Round, pivot: int, others: Sequence[int]) -> None:
         record = self._record
         record.shape, record.pivot = planned.shape, pivot
-        record.sides = _sides_of(planned, pivot, others)
+        outsiders = [node for node in self._cluster.running() if not self._cluster.is_meant_to_run(node)]
+        record.sides = _sides_of(planned, pivot, others, outsiders)
         previous, self._cuts = self._cuts, []
         for targets, peers in _cuts_of(planned.shape, record.sides, others):
             if cut := await self._inject(Partition(mode=self._rounds.mode, peers=peers), targets):
@@ -207,13 +242,13 @@ class RoundRunner:
         await _end(previous)
 
     def _with_majority(self) -> list[int]:
-        """Return the running nodes that reach a majority."""
-        cluster, running = self._cluster, self._cluster.running()
+        """Return the running members that reach a majority."""
+        cluster, running = self._cluster, self._cluster.running_members()
 
-        def reached_by(node: int) -> int:
-            return sum(not cluster.has_links or cluster.links.cuts.connected(node, other) for other in running)
+        def reached_by(node: int) -> list[int]:
+            return [other for other in running if not cluster.has_links or cluster.links.cuts.connected(node, other)]
 
-        return [node for node in running if reached_by(node) >= majority_of(len(cluster.nodes))]
+        return [node for node in running if cluster.membership.is_majority(reached_by(node))]
 
     async def _restart(self, nodes: Sequence[int]) -> None:
         targets = tuple(node for node in self._cluster.running() if node in nodes)
@@ -315,15 +350,15 @@ def _claims_among(statuses: Mapping[int, NodeStatus]) -> list[NodeStatus]:
 
 
 def _position(status: NodeStatus | None) -> int | None:
-    if status is None:
-        return None
-    return status.commit_index if status.last_applied is None else status.last_applied
+    return None if status is None else status.position
 
 
-def _sides_of(planned: Round, pivot: int, others: Sequence[int]) -> tuple[tuple[int, ...], ...]:
+def _sides_of(
+    planned: Round, pivot: int, others: Sequence[int], outsiders: Sequence[int]
+) -> tuple[tuple[int, ...], ...]:
     if planned.shape is Shape.SPLIT:
         companions = min(planned.companions, budget_of(1 + len(others)) - 1)
-        return (pivot, *sorted(others[:companions])), tuple(sorted(others[companions:]))
+        return (pivot, *sorted([*others[:companions], *outsiders])), tuple(sorted(others[companions:]))
     if planned.shape is Shape.BRIDGE:
         half = len(others) // 2
         return tuple(sorted(others[:half])), tuple(sorted(others[half:]))

@@ -16,10 +16,12 @@ from msgspec import structs
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster, CutMode
 from seatrial.harness.faults.base import CENTURY_MS, Fault, Period
+from seatrial.harness.faults.membership import AddMember, RemoveMember
 from seatrial.harness.faults.network import Partition, Reorder
 from seatrial.harness.faults.process import Kill, Terminate
 from seatrial.harness.faults.targets import Target
 from seatrial.history import FaultEvent
+from seatrial.membership import Membership
 
 ROUNDS_MAX: Final = 100
 WRITES_MAX: Final = 10_000
@@ -58,6 +60,15 @@ class Restarted(StrEnum):
     ALL = "all"
 
 
+class Change(StrEnum):
+    """The change of members that a round's leader is asked for, before it gets its writes."""
+
+    NONE = "none"
+    REMOVE_LEADER = "remove-leader"
+    REMOVE_FOLLOWER = "remove-follower"  # the last follower of the round's `order`
+    ADD = "add"  # of the node that was removed last
+
+
 class Round(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """One round. It sets the links, waits for a leader that a majority follows, and sends writes.
 
@@ -74,6 +85,8 @@ class Round(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         reorder_ms: If it is not 0, some messages of that leader are delayed by up to this time while it is written to.
             The writes then begin at least a fifth of this time apart, so that successive messages differ.
         kills_leader: Whether that leader is killed after those writes. It returns at the end of the next round.
+        change: A lasting change of the members. A removed node keeps running until the rounds end or a node is added.
+            Every split puts it on the side of the pivot, where it could complete a majority of the former members.
     """
 
     shape: Shape = Shape.HEALED
@@ -86,6 +99,7 @@ class Round(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     writers: Annotated[int, msgspec.Meta(ge=1, le=WRITERS_MAX)] = 1
     reorder_ms: Annotated[int, msgspec.Meta(ge=0, le=CENTURY_MS)] = 0
     kills_leader: bool = False
+    change: Change = Change.NONE
 
     @property
     def stops_nodes(self) -> bool:
@@ -93,7 +107,14 @@ class Round(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @property
     def has_fault(self) -> bool:
-        return self.shape is not Shape.HEALED or self.stops_nodes or bool(self.reorder_ms)
+        has_network_fault = self.shape is not Shape.HEALED or bool(self.reorder_ms)
+        return has_network_fault or self.stops_nodes or self.change is not Change.NONE
+
+    @property
+    def changing_fault(self) -> Fault | None:
+        if self.change is Change.NONE:
+            return None
+        return AddMember() if self.change is Change.ADD else RemoveMember()
 
 
 class Rounds(Fault):
@@ -134,7 +155,8 @@ class Rounds(Fault):
             parts.append(Reorder())
         if any(one.stops_nodes for one in self.rounds):
             parts.append(self.stopping_fault)
-        return parts
+        changes = filter(None, (one.changing_fault for one in self.rounds))
+        return [*parts, *{fault.name: fault for fault in changes}.values()]
 
     @property
     def stopping_fault(self) -> Fault:
@@ -156,7 +178,13 @@ class Rounds(Fault):
             changes |= {"reorder_ms": 0}
         if self.stop in kinds:
             changes |= {"restart": Restarted.NONE, "kills_leader": False}
-        return structs.replace(self, rounds=tuple(structs.replace(one, **changes) for one in self.rounds))
+
+        def reduced(one: Round) -> Round:
+            fault = one.changing_fault
+            change = Change.NONE if fault and fault.name in kinds else one.change
+            return structs.replace(one, change=change, **changes)
+
+        return structs.replace(self, rounds=tuple(map(reduced, self.rounds)))
 
     def to_settings(self) -> dict[str, Any]:
         """Return the settings as plain data for JSON or TOML."""
@@ -197,6 +225,8 @@ class PlayedRound(msgspec.Struct, kw_only=True, omit_defaults=True):
         acknowledged_at_once: The number of those writes that it acknowledged before the round ended.
         served: The leader that served, with its writes.
         returned: The node that the previous round had killed, and that this one started again.
+        removed, added: The node whose membership it has asked to change.
+        membership: The members after its change.
         obstacle: The reason for the outcome "fault-missing".
     """
 
@@ -215,6 +245,9 @@ class PlayedRound(msgspec.Struct, kw_only=True, omit_defaults=True):
     was_reordered: bool = False
     killed: int | None = None
     returned: int | None = None
+    removed: int | None = None
+    added: int | None = None
+    membership: Membership | None = None
     obstacle: str = ""
 
 

@@ -128,7 +128,7 @@ class StormRunner:
         self._cluster = cluster
         self._inject = inject
         self._failover_s = storm.failover_ms / 1000
-        self._circle = _circle_from(cluster.cues.leader, cluster.nodes)
+        self._first_leader = cluster.cues.leader
         self._rules = [_Rule(reaction, rng.child(f"rule {n}")) for n, reaction in enumerate(storm.reactions)]
         self._step_outcomes = [RuleOutcome(injected=0) for _ in storm.script]
         self._kinds = list(dict.fromkeys(rule.kind for rule in storm.rules))
@@ -152,6 +152,15 @@ class StormRunner:
         self._last_cues: dict[tuple[CueKind, str], float] = {}  # the time of the last cue of each sort
         self._last_strike: Strike | None = None
         self._elected_at: float | None = self._began_at  # of the leader, until it is taken out
+
+    @property
+    def _members(self) -> tuple[int, ...]:
+        """The nodes that the storm hits. Other faults of its episode may remove or add one at any time."""
+        return tuple(filter(self._cluster.is_meant_to_run, self._cluster.nodes))
+
+    @property
+    def _circle(self) -> list[int]:
+        return _circle_from(self._first_leader, self._members)
 
     async def run(self, until_end: Callable[[], Awaitable[object]]) -> None:
         """React to cues until `until_end` returns or the cluster is dead, and then undo all faults."""
@@ -426,7 +435,7 @@ class StormRunner:
 
     def _choose_targets(self, reaction: Reaction | Step, cue: Cue, rng: Rng) -> tuple[tuple[int, ...], dict[str, Any]]:
         """Return the nodes that a reaction's fault hits, and its settings, which may limit it to the link to a peer."""
-        everyone = self._cluster.nodes
+        everyone = self._members
         leader = self._cluster.cues.leader or cue.node or rng.choice(everyone)
         cue_node = cue.node or leader
         others = tuple(other for other in everyone if other != cue_node) or everyone
@@ -477,7 +486,7 @@ class StormRunner:
         has_committed_well_after_heal = self._committed_at > self._healed_at + self._failover_s
         has_recovered = not self._active and has_committed_well_after_heal
         is_periodic_outage = cue.kind is CueKind.CLOCK and Trait.OUTAGE in fault.traits  # not timed to hit an event
-        largest_minority = budget_of(len(self._cluster.nodes))
+        largest_minority = budget_of(len(self._cluster.membership.voters))
         return has_recovered and is_periodic_outage and len(nodes) <= largest_minority
 
     async def _execute(self, strike: Strike, outcome: RuleOutcome) -> None:

@@ -1,6 +1,6 @@
 """Selects the nodes that a fault affects from a target name, a view of the cluster and a random stream.
 
-Invariant: the same inputs give the same nodes, and only running nodes are selected.
+Invariant: the same inputs give the same nodes, and only running members are selected, except by `removed`.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ class Target(StrEnum):
     LEADER_AND_FOLLOWER = "leader-and-follower"
     SAME = "same"  # the nodes of the plan's previous fault
     OTHER_FOLLOWER = "other-follower"  # any one node but the leader and the nodes of the plan's previous fault
+    REMOVED = "removed"  # any one node that has been removed from the members
 
 
 class Role(str):
@@ -71,6 +72,7 @@ class View:
     """The cluster state from which targets are chosen. `leader` is None if unknown.
 
     `room` is the maximum number of nodes to choose, or None for no limit. `previous` has the nodes of the last fault.
+    `nodes` has the current voters, and `removed` the nodes that are no longer members.
     """
 
     nodes: tuple[int, ...]
@@ -78,6 +80,7 @@ class View:
     leader: int | None = None
     room: int | None = None
     previous: tuple[int, ...] = ()
+    removed: tuple[int, ...] = ()
 
 
 def budget_of(nodes: int) -> int:
@@ -96,6 +99,8 @@ def choose(target: Target, view: View, rng: Rng) -> tuple[int, ...]:
         return tuple(sorted(choose(Target.LEADER, view, rng) + choose(Target.FOLLOWER, view, rng)))
     if target is Target.FOLLOWERS:
         return tuple(node for node in running if node != view.leader)
+    if target is Target.REMOVED:
+        return (rng.choice(view.removed),) if view.removed else ()
     if target is Target.ALL:
         return tuple(running)
     if target is Target.SAME:

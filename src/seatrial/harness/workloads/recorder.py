@@ -9,11 +9,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from threading import RLock
+from typing import Final
 
-from seatrial.checkers.access import access_of
+from seatrial.checkers.access import access_of, is_read_step
 from seatrial.env import Clock
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import History, Json, Op, OpType
+
+FROM_REMOVED_NODE: Final = "discarded, because a removed node may have answered"
 
 
 class Recorder:
@@ -32,6 +35,7 @@ class Recorder:
         self.history = History()
         self.events = 0
         self.on_write: Callable[[int | None], None] | None = None  # receives the node of each acknowledged write
+        self.leaving: set[int] = set()  # the nodes that may have been removed, and may rightly return stale data
         self._keep = keep
         self.counts: Counter[tuple[str, OpType]] = Counter()  # events so far by (f, type)
         self._clock = clock
@@ -73,6 +77,9 @@ class Recorder:
         """Record the outcome of the client's open operation."""
         request = self._open.pop(client)
         node = completion.node if completion.node is not None else request.node
+        may_be_stale = self.leaving and (node is None or node in self.leaving)
+        if may_be_stale and _only_shows_data(request, completion):
+            completion = Completion(type=OpType.FAIL, error=FROM_REMOVED_NODE)
         with self._lock:
             self._append(client, completion.type, request, completion.value, completion.error, node)
 
@@ -113,3 +120,12 @@ class Recorder:
                 self._sunk += 1
                 raise
             self._sunk += 1
+
+
+def _only_shows_data(request: Request, completion: Completion) -> bool:
+    """Return whether a response shows data and has changed nothing, not even the position of a consumer."""
+    if completion.type is not OpType.OK:
+        return completion.error == "mismatch"
+    if request.f == "txn" and isinstance(request.value, list):
+        return all(map(is_read_step, request.value))
+    return request.f in ("read", "get", "scan")

@@ -16,6 +16,7 @@ import msgspec
 from seatrial.api import Client, Driver, Evidence, Failed, Node
 from seatrial.checkers.problems import Signature
 from seatrial.env import RealClock, Rng
+from seatrial.harness.cluster.standings import Standings
 from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.operations.declaration import Operation
 from seatrial.harness.operations.operations_workload import OperationsWorkload
@@ -113,7 +114,7 @@ def now():
     return asyncio.get_running_loop().time()
 
 
-class Store:
+class Store(Standings):
     fault, traits = "kill", None  # of each episode
     load = 0  # the requests that an ordinary client sends before each episode
 

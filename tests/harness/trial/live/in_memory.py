@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from seatrial.api import Client, Failed
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.node import Node
+from seatrial.harness.cluster.standings import Standings
 from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.targets import Target
@@ -40,7 +41,7 @@ def in_virtual_time(test):
     return run
 
 
-class Bench:
+class Bench(Standings):
     """A store of three nodes under load, and its live checks. A test replaces the store's functions."""
 
     nodes = (1, 2, 3)

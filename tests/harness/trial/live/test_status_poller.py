@@ -8,13 +8,14 @@ import pytest
 from tests.harness.trial.live.in_memory import in_virtual_time, now
 
 from seatrial.harness.cluster.cues import Cue, CueKind, Cues
+from seatrial.harness.cluster.standings import Standings
 from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.history import FaultEvent
 from seatrial.lifetimes.cancellation import cancel_and_wait
 
 
-class Polled:
+class Polled(Standings):
     """Two nodes that are being polled. A test changes their index, and the delay of their next responses."""
 
     nodes = (1, 2)

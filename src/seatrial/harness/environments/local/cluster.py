@@ -184,6 +184,8 @@ class ProcessCluster(Nodes, Cluster):
             await self._set_down(node, down=False)
         async with self.start_guard():
             self.before_start()
+            this = self._node(node)
+            this.place = replace(this.place, removed=self.membership.removed)
             await super().start(node, timeout)
         if was_refusing and self.node_state(node).state != "down":
             await self._set_down(node, down=False)

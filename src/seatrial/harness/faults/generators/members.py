@@ -53,14 +53,14 @@ def draw_lost_member(scope: Scope, rng: Rng) -> Episode | None:
         cut = PlannedFault(at_us=0, duration_us=2 * ARMED_US, kind=rng.choice(cuts), target=(lost,))
         faults.append(without_delivery(cut))
     elif outages and rng.chance(OUTAGE_CHANCE):
-        faults.append(_outage(rng.choice(outages), rng.choice(others), setting.failover_us, rng))
+        faults.append(outage_at_write(rng.choice(outages), rng.choice(others), setting.failover_us, rng))
     if outages and rng.chance(OUTAGE_CHANCE):
-        outage = _outage(rng.choice(outages), rng.choice(others), setting.failover_us, rng)
+        outage = outage_at_write(rng.choice(outages), rng.choice(others), setting.failover_us, rng)
         faults.append(replace(outage, at_us=absence_us))
     return Episode(name="replacement", faults=faults, load=Load.STEADY)
 
 
-def _outage(kind: str, node: int, failover_us: int, rng: Rng) -> PlannedFault:
+def outage_at_write(kind: str, node: int, failover_us: int, rng: Rng) -> PlannedFault:
     """Return an outage that begins at one of the node's next writes, which may store the new membership.
 
     Because of its trigger, it ends on time even if the change of members is waiting for that node.

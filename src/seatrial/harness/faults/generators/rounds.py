@@ -16,10 +16,12 @@ from msgspec import structs
 from seatrial.env import Rng
 from seatrial.harness.faults.base import storm_delay_ms
 from seatrial.harness.faults.episodes import Episode, Scope
+from seatrial.harness.faults.generators.member_changes import count_of_removals, requested_change
+from seatrial.harness.faults.membership import AddMember
 from seatrial.harness.faults.network import Partition, Reorder
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.process import Kill
-from seatrial.harness.faults.rounds import Pivot, Restarted, Round, Rounds, Shape, Writes
+from seatrial.harness.faults.rounds import Change, Pivot, Restarted, Round, Rounds, Shape, Writes
 from seatrial.harness.faults.targets import Target, budget_of
 
 LENGTH: Final = 6
@@ -31,6 +33,8 @@ PIVOTS: Final = (*[Pivot.LEADER] * 4, Pivot.BEHIND, Pivot.BEHIND, Pivot.PREVIOUS
 RESTARTS: Final = (Restarted.PIVOT, Restarted.OTHER, Restarted.ALL)
 RESTART_CHANCE: Final = 0.25
 RARE_RESTART_CHANCE: Final = 0.05
+NEW_MEMBERS_RESTART_CHANCE: Final = 0.6  # A restart makes a node read its members from its disk.
+REMOVALS: Final = (Change.REMOVE_LEADER, Change.REMOVE_FOLLOWER, Change.REMOVE_FOLLOWER)
 KILL_CHANCE: Final = 0.1  # The followers then hold entries of which they do not know that they are committed.
 LARGEST_MINORITY_CHANCE: Final = 0.75
 FEW_WRITES: Final = (2, 5)
@@ -118,6 +122,8 @@ def draw_rounds(
     rounds = tuple(_without_futile_writes(draw[distribution]()))
     if is_brief:
         rounds = rounds[:BRIEF_LENGTH]
+    if removals := count_of_removals(scope, rng):
+        rounds += tuple(_without_futile_writes(drawer.with_new_members(removals, scope)))
     fault = Rounds(
         rounds=rounds,
         failover_ms=failover_ms,
@@ -186,6 +192,22 @@ class _Drawer:
         filling = Round(served=self._rng.integer(*LONG_LOG_WRITES), writers=FILLING_WRITERS)
         restarts = self._rng.sample(RESTARTS, len(RESTARTS))
         return [filling, *(Round(restart=restart, served=self._rng.integer(0, 1)) for restart in restarts)]
+
+    def with_new_members(self, removals: int, scope: Scope) -> Sequence[Round]:
+        """Remove some nodes, perhaps add one again, and then restart and split the new members."""
+        rng = self._rng
+        rounds = [self._changing(rng.choice(REMOVALS)) for _ in range(removals)]
+        members = self._nodes - removals
+        if removals == 1 and requested_change(scope.choices, AddMember) and (members < 3 or rng.chance(0.5)):
+            rounds += [self._with_restart(self._changing(Change.NONE), NEW_MEMBERS_RESTART_CHANCE)]
+            rounds += [self._changing(Change.ADD)]
+            members += 1
+        shapes = SHAPES if members >= 3 and Partition.name in allowed_faults(scope) else (Shape.HEALED,)
+        later = [self._round(rng.choice(shapes), rng.choice(PIVOTS), STRANDED, SERVED) for _ in range(BRIEF_LENGTH)]
+        return [*rounds, *(self._with_restart(one, NEW_MEMBERS_RESTART_CHANCE) for one in later)]
+
+    def _changing(self, change: Change) -> Round:
+        return Round(change=change, order=self._followers_first(), served=self._writes(SERVED_NEAR_SNAPSHOT))
 
     def _filling(self) -> list[Round]:
         return [Round(served="before-snapshot", writers=FILLING_WRITERS)] if self._threshold else []

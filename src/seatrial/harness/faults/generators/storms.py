@@ -8,6 +8,7 @@ Invariant: a storm has only the requested faults.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Final, TypeVar
 
 import msgspec
@@ -108,6 +109,18 @@ def draw_storm(scope: Scope, rng: Rng, beats: Sequence[Beat] = BEATS) -> Episode
 def draw_succession(scope: Scope, rng: Rng) -> Episode | None:
     """Return a storm that takes out new leaders, and has none of the rules that disturb the other nodes."""
     return draw_storm(scope, rng, [SUCCESSION])
+
+
+def with_reaction_to(cue: CueKind, planned: PlannedFault, scope: Scope, rng: Rng) -> PlannedFault:
+    """Return a storm with one more random rule, which reacts to this kind of cue. Any other fault is unchanged."""
+    storm = planned.build()
+    if not isinstance(storm, Storm):
+        return planned
+    outages = [kind for kind in planned.kinds if by_name(kind).takes_out] or planned.kinds
+    rule = _Draws(outages, scope.setting.nodes, storm.failover_ms, rng).random_rule({cue: 1})
+    reactions = (*storm.reactions, msgspec.structs.replace(rule, pick=0))
+    settings = planned_storm(msgspec.structs.replace(storm, reactions=reactions), planned.duration_us).settings
+    return replace(planned, settings=settings)
 
 
 def _subset(kinds: Sequence[str], rng: Rng) -> Sequence[str]:

@@ -38,6 +38,9 @@ def _sentences(played: PlayedRound, previous: PlayedRound) -> Iterator[str]:
         yield f"It acknowledges {plural(played.acknowledged_at_once, 'write')} while it is cut off."
     elif stranded and stranded.acknowledged:
         yield f"It acknowledges {plural(stranded.acknowledged, 'write')} only after this round."
+    if played.membership and (played.removed or played.added):
+        change = f"Remove node {played.removed}" if played.removed else f"Empty node {played.added} and add it"
+        yield f"{change} ({played.membership.describe()})."
     if played.served is not None:
         yield _service(played, played.served)
     elif played.outcome is RoundOutcome.NO_LEADER:

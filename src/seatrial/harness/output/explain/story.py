@@ -18,6 +18,7 @@ from seatrial.checkers.answers.drawn import describe
 from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.problems import NO_RECOVERY, Problem
+from seatrial.fault_traits import Trait
 from seatrial.harness.faults.rounds import played_in
 from seatrial.harness.output.explain.affected import Affected, Fate, affected_groups, cited_operations
 from seatrial.harness.output.explain.complaint import LoggedErrors, harmed_nodes
@@ -89,13 +90,15 @@ def _story_of(
     earlier = [span for span in spans if span.begin_ns <= end_ns]
     focus_ns = evidence.duration_ns if onset.time_ns is None else onset.time_ns
     told = sorted(earlier, key=lambda span: abs(span.begin_ns - focus_ns))[:FAULTS_MAX]
+    told += [span for span in earlier if span.injected.has(Trait.CHANGES_MEMBERS) and span not in told]  # They last.
+    names_members = any(span.injected.has(Trait.CHANGES_MEMBERS) for span in earlier)
     elected = elections.until(end_ns)
     truncations = [step for step in _truncations(evidence.statuses) if step.time_ns <= end_ns]
     is_eventful = bool(told) or any(one.time_ns > BEFORE_STATUS_NS for one in elected) or len(elected) > 1
     # The other fields and objects of the declared reads are findings of their own, and no steps towards this one.
     others = [other for other in problems if other is not problem and not (problem.keys and other.keys)]
     steps = [
-        *(_step_of_fault(span, end_ns, evidence.history) for span in told),
+        *(_step_of_fault(span, end_ns, evidence, names_members=names_members) for span in told),
         *(_nearest_changes(elected, truncations, focus_ns) if is_eventful else ()),
         *onset.steps,
         *(_step_of_operation(fate, operation) for fate, operation in onset.operations),
@@ -193,17 +196,19 @@ def _onset_on_node(problem: Problem, anomaly: Anomaly, evidence: Evidence, spans
     return Onset(problem.node if problem.node in nodes else nodes[0], since_ns, steps=steps)
 
 
-def _step_of_fault(span: FaultSpan, end_ns: float, history: History) -> Step:
+def _step_of_fault(span: FaultSpan, end_ns: float, evidence: Evidence, *, names_members: bool) -> Step:
     event = span.injected
     text = event.description
-    if span.healed is not None and span.end_ns <= end_ns:
+    if span.healed is not None and span.end_ns <= end_ns and not event.has(Trait.CHANGES_MEMBERS):
         text += f", until {span.end_ns / 1e9:.3f} s"
     if event.held_call:
         text += f", while a thread of node {event.held_node} is held at {event.held_call}"
-        if span.is_crash and (interrupted := _interrupted_operations(span, history)):
+        if span.is_crash and (interrupted := _interrupted_operations(span, evidence.history)):
             text += f" during {' and '.join(interrupted)}"
     elif trigger := (event.evidence or {}).get("trigger"):
         text += f", after {trigger}"
+    if names_members:
+        text += f" ({evidence.members_at(event.time_ns).describe()})"
     return Step(time_ns=span.begin_ns, text=text, fault=event.id, end_ns=span.healed.time_ns if span.healed else None)
 
 

@@ -10,12 +10,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import accumulate
 from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.faults.catalogue import GENERATORS, MIXED, Generator
 from seatrial.harness.faults.episodes import Episode, Scope
+from seatrial.harness.faults.generators.member_changes import MemberChanges, without_changes
 from seatrial.harness.faults.generators.storms import LEFT_FAILOVERS_MIN, LEFT_US_MIN
 from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.operations import Maintenance
@@ -62,14 +64,20 @@ def draw_episodes(scope: Scope, turn: Turn, rng: Rng, *, needs_every_fault: bool
     choices = scope.choices if needs_every_fault else _without_some(scope.choices, rng.child("omitted"))
     longest_us = (LEFT_FAILOVERS_MIN if turn.is_brief else EPISODE_FAILOVERS) * scope.setting.failover_us
     scope = replace(scope, choices=choices, uses=Counter(), left_us=max(LEFT_US_MIN, longest_us))
+    members = MemberChanges(scope, rng.child("members"), required=needed)
     episodes = []
-    for place, generator in enumerate(_generators_of(turn, scope)):
-        if episode := generator.draw(scope, rng.child(f"episode {place}")):
+    ordinary = replace(scope, choices=without_changes(choices))
+    for place, generator in enumerate(_generators_of(turn, ordinary)):
+        for episode in members.next_episodes(partial(generator.draw, rng=rng.child(f"episode {place}")), scope):
             scope.uses.update(fault.kind for fault in episode.faults)
             episodes.append(episode)
-    lacking = [choice for choice in needed if not scope.uses[choice.kind]]
-    of_lacking = (MIXED.draw(Scope([choice], scope.setting), rng.child("lacking")) for choice in lacking)
-    return [*episodes, *filter(None, of_lacking)]
+    episodes += members.last_episodes()
+    for choice in without_changes(needed):
+        if not scope.uses[choice.kind]:
+            episodes += members.next_episodes(
+                partial(MIXED.draw, rng=rng.child("lacking")), Scope([choice], scope.setting)
+            )
+    return episodes
 
 
 def due_faults(order: Sequence[Choice], number: int, size: int) -> list[Choice]:

@@ -21,6 +21,7 @@ from seatrial.harness.environments.registry import EXACT, SIMULATED, real_enviro
 from seatrial.harness.faults.base import log_uniform
 from seatrial.harness.faults.episodes import FAILOVERS, QUICK_FAILOVER_US, Scope, episodes_of, plan_of
 from seatrial.harness.faults.machine import FailCall, PowerFailure, ShortWrite
+from seatrial.harness.faults.membership import AddMember, RemoveMember
 from seatrial.harness.faults.network import Latency, Reorder
 from seatrial.harness.faults.plan import ALL_KINDS, SECOND_US, Choice, FaultPlan, parse_kinds
 from seatrial.harness.faults.process import Preempt
@@ -329,7 +330,12 @@ class _Lazy(Generic[T]):
 
 def _further_faults(base: Trial, driver: Driver) -> list[str]:
     """Return the faults that a search adds to those of `all`."""
+    # Which nodes are witnesses, and which are upgraded, is fixed by their numbers.
+    may_shrink = base.nodes >= RemoveMember.nodes_min and not (driver.witnesses or driver.older_build)
+    may_shrink &= driver.members_min < max(base.nodes, *OTHER_SIZES)
     is_suitable = {
+        RemoveMember.name: may_shrink and base.runs_in.lacks(driver, RemoveMember.needs) is None,
+        AddMember.name: may_shrink and base.runs_in.lacks(driver, AddMember.needs) is None,
         "replace-node": base.nodes >= 3 and base.runs_in.lacks(driver, "membership") is None,
         "wipe": base.nodes >= 3 and driver.survives_disk_loss is True,
         Reorder.name: Latency.name in base.faults,

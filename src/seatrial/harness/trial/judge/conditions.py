@@ -5,6 +5,7 @@ Invariant: each rule in `RULES` yields one sentence for each thing that is missi
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -159,6 +160,7 @@ def system_recovered(claims: Claims, evidence: Evidence) -> Iterator[str]:
     healed_ns = max((event.time_ns for event in evidence.faults if event.type == "heal"), default=None)
     first_ns = min((event.time_ns for event in evidence.faults if event.type == "inject"), default=None)
     recovery = Recovery(healed_ns or 0, first_ns, claims.audited)
+    recovery.outsiders = set(evidence.nodes) - set(evidence.members_at(math.inf).voters)
     for op in evidence.history:
         recovery.add(op)
     when = "" if healed_ns is None else " after the last fault"
@@ -183,7 +185,7 @@ def writes_were_applied(claims: Claims, evidence: Evidence) -> Iterator[str]:
     """
     last_samples: dict[tuple[str, int], StatusSample] = {}  # by group and node
     last_change_ns = 0
-    for sample in evidence.statuses:
+    for sample in evidence.without_former_members().statuses:
         if sample.last_applied is not None:
             previous = last_samples.get((sample.group, sample.node))
             if previous is None or previous.last_applied != sample.last_applied:

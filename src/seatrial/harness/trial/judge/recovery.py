@@ -54,6 +54,7 @@ class Recovery:
 
     def __init__(self, since_ns: int = 0, first_fault_ns: int | None = None, audited: Collection[str] = ()) -> None:
         self.audited = audited
+        self.outsiders: Collection[int] = ()  # the nodes that are no longer voters, and need not accept writes
         self.since_ns = since_ns
         self.first_fault_ns = first_fault_ns
         self.parts: defaultdict[Part, Progress] = defaultdict(Progress)
@@ -104,7 +105,7 @@ class Recovery:
 
     def _must_accept(self, part: Part) -> bool:
         """Return whether this node and another one accepted every write of the service before the first fault."""
-        if part.service in self.audited:
+        if part.service in self.audited or part.node in self.outsiders:
             return False
         writers = [one for one, accepted in self._accepted_all.items() if accepted and one.service == part.service]
         return part in writers and len(writers) > 1

@@ -21,7 +21,6 @@ from seatrial.harness.trial.live.context import (
     Obstacle,
     RunContext,
     broken,
-    member_missing,
     node_lost,
     not_healed,
     not_recovered,
@@ -141,7 +140,7 @@ class LiveChecks:
             Row(SECOND_CONVERGENCE, When.EPISODE, replicas.require_agreement, replicas.had_unequal_indexes),
             Row(OPERATIONS, When.EPISODE, self.operations.check, self._has_operations, unless=unhealthy),
             Row(RETRIES, When.TEST_END, self.retry, self._has_retry, unless=(not_healed,)),
-            Row(CONSENSUS, When.TRIAL_END, await_consensus, unless=(node_lost, replicas_differ, member_missing)),
+            Row(CONSENSUS, When.TRIAL_END, await_consensus, unless=(node_lost, replicas_differ)),
             Row(FINAL_READS, When.TRIAL_END, reads.read_finally, unless=()),
             # A test states its own limit. It may finish twice, but the audit's writes are not in the history.
             Row(FINAL_READS, When.TEST_END, partial(reads.read_finally, extra_s=0), writes.is_unaudited, unless=()),

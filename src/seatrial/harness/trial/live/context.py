@@ -11,13 +11,16 @@ from enum import Enum, auto
 from seatrial.checkers.catch_up import STUCK_S
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.faults.membership import NOT_REMOVED
 from seatrial.harness.trial.judge.recovery import LONGER_WAIT, next_steps
 from seatrial.harness.trial.judge.rounds import ENDED_EARLY
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Endpoint, Workload
+from seatrial.history import FaultEvent
 
 # The timeout for final reads and statuses in a run that has already failed, whose cluster may never respond.
 AFTER_FAILURE_S = 10.0
@@ -44,7 +47,8 @@ class RunContext:
         advice: The words that tell the user how to raise the timeout.
         announce: A function that receives the name of each phase.
         has_waited_for_replicas: Whether the replicas have had the whole timeout while the clients were idle, in vain.
-        non_members: The nodes that could not be added again. They are not among the `endpoints`.
+        endpoints: Those of the current voters, to which the checks send their requests.
+        all_endpoints: Those of all nodes with which the run began.
     """
 
     cluster: Cluster
@@ -58,8 +62,11 @@ class RunContext:
     advice: str = LONGER_WAIT
     announce: Callable[[str], None] = lambda phase: None
     has_waited_for_replicas: bool = False
-    non_members: list[Endpoint] = field(default_factory=list)
+    all_endpoints: Sequence[Endpoint] = field(init=False)
     _later_stacks: list[asyncio.TimerHandle] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self.all_endpoints = self.endpoints
 
     @property
     def outage_timeout(self) -> float:
@@ -108,11 +115,19 @@ class RunContext:
         is_pointless = self.has_waited_for_replicas and not self.may_be_slow()
         return min(LAST_LOOK_S, self.timeout) if is_pointless else self.timeout
 
-    def exclude(self, node: int) -> None:
-        """Stop checking a node that is no longer a member. Only the final reads still ask what it serves."""
-        self.non_members += [endpoint for endpoint in self.endpoints if endpoint.id == node]
-        self.endpoints = [endpoint for endpoint in self.endpoints if endpoint.id != node]
-        self.poll.non_members.add(node)
+    def follow_members(self, event: FaultEvent) -> None:
+        """Address the checks to the current voters, and discard the reads of a node that a fault is removing."""
+        if not self.cluster.standings:
+            return
+        voters = self.cluster.membership.voters
+        self.endpoints = [endpoint for endpoint in self.all_endpoints if endpoint.id in voters]
+        self.collected.recovery.outsiders = set(self.cluster.nodes) - set(voters)
+        if event.has(Trait.CHANGES_MEMBERS) and self.cluster.driver.removed_nodes != "refusing":
+            leaving = self.collected.recorder.leaving
+            if event.type == "inject" and not event.has(Trait.ERASES_DATA):
+                leaving.update(event.targets)
+            elif NOT_REMOVED not in (event.evidence or {}):
+                leaving.difference_update(event.targets)
 
     def is_healed(self) -> bool:
         """Return whether no fault is active, and the nodes that the clients address are the running members."""
@@ -180,10 +195,6 @@ def node_lost(run: RunContext) -> str:
 
 def is_cut_short(run: RunContext) -> bool:
     return bool(run.collected.stops_of(StopKind.OUTAGE_CUT_SHORT))
-
-
-def member_missing(run: RunContext) -> str:
-    return "a node was no longer a member" if run.poll.non_members else ""
 
 
 def broken(run: RunContext) -> str:

@@ -10,7 +10,6 @@ from collections.abc import Callable, Sequence
 
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.environments.exact.event_loop import doze
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.run_record import store_crashes
@@ -83,11 +82,11 @@ class CrashWatch:
 
     def _hopeless(self) -> str | None:
         last = self._last_exits()
-        nodes = len(self._cluster.nodes)
+        members = self._cluster.membership
         if failed := [crash for crash in last if crash.starting]:
             return f"{failed[0].who} could not be restarted"
-        if nodes - len(last) < majority_of(nodes):
-            return f"{len(last)} of {nodes} nodes had crashed"
+        if last and not members.can_spare([self._node_of(crash) for crash in last]):
+            return f"{len(last)} of {len(members.possible_voters)} nodes had crashed"
         return f"{last[0].who} had crashed ({KEEP_GOING})" if last and self._ends_at_crash else None
 
     def _last_exits(self) -> Sequence[NodeExited]:

@@ -21,7 +21,7 @@ from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.faults.generators.obligations import IDLE_S
-from seatrial.harness.faults.membership import NOT_A_MEMBER
+from seatrial.harness.faults.membership import NOT_A_MEMBER, NOT_REMOVED
 from seatrial.harness.faults.observer import Observer
 from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, SERVED_LOADS, Load, PlannedFault
 from seatrial.harness.faults.rounds import Rounds
@@ -113,25 +113,26 @@ class LiveRun(Observer):
         """Take the next fault event."""
         collected = self.collected
         collected.note_fault(event)
+        self.run.follow_members(event)
         self.run.poll.on_fault(event)
         self.contention.on_fault(event)
         self._stalls.on_fault(event)
         self.checks.operations.on_fault(event)
-        if event.type == "heal":
-            if self._do_checks_follow and not collected.is_episode_unchecked:
-                self.checks.plan(When.EPISODE)
-            self._stop_if_undo_failed(event)
+        if event.type == "heal" and self._do_checks_follow and not collected.is_episode_unchecked:
+            self.checks.plan(When.EPISODE)
+        self._stop_if_state_is_unknown(event)
         if event.type == "inject" and self._must_serve:
             self._faults_to_serve.append(event.id)
             limit_s = limit_of(self.run.timeout, self.cluster.driver.failover_time) + collected.holds_s
             collected.note_majority(MajorityRecord(faults=tuple(self._faults_to_serve), limit_s=limit_s))
 
-    def _stop_if_undo_failed(self, heal: FaultEvent) -> None:
+    def _stop_if_state_is_unknown(self, event: FaultEvent) -> None:
         """End the faults, because the later ones would hit a cluster in an unknown state."""
-        facts = heal.evidence or {}
+        facts = event.evidence or {}
         if NOT_A_MEMBER in facts:
-            self.run.exclude(facts[NOT_A_MEMBER])
-            self.collected.stop(StopKind.MEMBER_NOT_ADDED, str(heal.reason))
+            self.collected.stop(StopKind.MEMBER_NOT_ADDED, str(event.reason))
+        elif NOT_REMOVED in facts:
+            self.collected.stop(StopKind.FAULT_FAILED, str(event.reason))
         elif facts.get("undo_failed"):
             self.collected.give_up(StopKind.FAULT_FAILED, "a fault was left active")
 

@@ -103,6 +103,9 @@ class OperationsCheck:
 
     def on_fault(self, event: FaultEvent) -> None:
         self._unanswered |= (event.evidence or {}).get(UNANSWERED, {})
+        if self._workload and event.has(Trait.CHANGES_MEMBERS) and None not in self._workload.requests.nodes:
+            voters = self._cluster.membership.voters
+            self._workload.requests.nodes = [node for node in voters if node not in self._cluster.driver.witnesses]
         if self._cohort:
             self._cohort.on_fault(event)
 

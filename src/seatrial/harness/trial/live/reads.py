@@ -89,9 +89,10 @@ class Reads:
 
     async def _read_finally(self, workload: Workload, timeout: float) -> None:
         run = self._run
+        undecided = run.cluster.membership.undecided  # They need not answer, but what they answer must be right.
         outcome = await run_final(
             workload,
-            [*run.endpoints, *run.non_members],
+            [*run.endpoints, *(endpoint for endpoint in run.all_endpoints if endpoint.id in undecided)],
             record=run.collected.recorder,
             rng=run.rng.child(f"final {workload.name}"),
             timeout=timeout,
@@ -99,7 +100,7 @@ class Reads:
         )
         if isinstance(workload, KvWorkload) and workload.needs_quiet:
             self._have_disagreed |= outcome.disagree
-        missing = [(request, why) for request, why in outcome.missing if request.node not in run.poll.non_members]
+        missing = [(request, why) for request, why in outcome.missing if request.node not in undecided]
         if not missing:
             return
         request, why = self._most_telling(missing)

@@ -104,7 +104,7 @@ class Replicas:
 
     async def statuses(self, *, digests: bool = True) -> StatusByNode:
         """Record and return every member's statuses."""
-        nodes = [node for node in self._run.cluster.nodes if node not in self._run.poll.non_members]
+        nodes = self._run.cluster.membership.replicas
         statuses = await asyncio.gather(*(self._run.poll.ask(node, last=digests) for node in nodes))
         self._last_statuses = dict(zip(nodes, statuses, strict=True))
         return self._last_statuses

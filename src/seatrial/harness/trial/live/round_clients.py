@@ -41,7 +41,7 @@ class LiveRoundClients:
         self._replicas = replicas
         self._workload = workload
         self._failover_s = failover_s
-        self._requests = ExactWrites(workload, run.endpoints, recorder, rng, failover_s)
+        self._requests = ExactWrites(workload, run.all_endpoints, recorder, rng, failover_s)
 
     async def silence(self) -> None:
         self._run.collected.shape.hold()
@@ -102,14 +102,14 @@ class LiveRoundClients:
         return await converged(self._replicas.statuses, failovers * self._failover_s)
 
     async def _read_once(self) -> None:
-        await self.serving_leader(self._run.cluster.running())
+        await self.serving_leader(self._run.cluster.running_members())
 
     async def _write_once(self) -> None:
         """Try the leader, or else each node in turn, until a write is acknowledged or an outage has had its time."""
         run, now = self._run, asyncio.get_running_loop().time
         deadline = now() + run.outage_timeout
-        for node in cycle(run.cluster.nodes):
-            statuses = await self.statuses(run.cluster.running())
+        for node in cycle(run.cluster.membership.voters):
+            statuses = await self.statuses(run.cluster.running_members())
             leaders = [status for status in statuses.values() if status.role == "leader"]
             sent = Sent(node=max(leaders, key=lambda status: status.term or 0).node if leaders else node)
             await self.write(sent, count=1, writers=1)

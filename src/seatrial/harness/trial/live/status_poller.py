@@ -45,7 +45,6 @@ class StatusPoll:
         self.is_recording = True
         self.is_costly = False  # A status may list hundreds of objects, or cost more than the light load beside it.
         self.progress = ReplicaProgress()
-        self.non_members: set[int] = set()  # Their statuses are not recorded.
         self._keep = keep
         self.samples: list[StatusSample] = []
         self._cluster = cluster
@@ -139,7 +138,7 @@ class StatusPoll:
             statuses = await self._cluster.status(node, digest=last, timeout=answer_s)
             if any(status.error is None for status in statuses):
                 self._answered_ns[node] = self._now_ns()
-            if not self.is_recording or node in self.non_members:
+            if not self.is_recording:
                 return statuses
             for status in statuses:
                 self._note(status)
@@ -147,7 +146,7 @@ class StatusPoll:
 
     def silent_since(self, time_ns: int) -> list[int]:
         """Return the running nodes that had given a status before this time, and none after it."""
-        return [node for node in self._cluster.running() if self._answered_ns.get(node, time_ns) < time_ns]
+        return [node for node in self._cluster.running_members() if self._answered_ns.get(node, time_ns) < time_ns]
 
     def leaders(self) -> dict[str, int]:
         """Return the leader of each group, according to the latest responses."""

@@ -10,7 +10,7 @@ from typing import Self
 from msgspec.structs import replace
 
 from seatrial.checkers.registry import by_model
-from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.driver import Driver, options_enabling
 from seatrial.harness.cluster.machine_faults import WITHOUT_SITES
 from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.environments.local.cluster import ProcessCluster
@@ -176,7 +176,6 @@ def _shorten_for_checklist(workloads: tuple[Workload, ...]) -> None:
 def options_of(trial: Trial, plan: FaultPlan, driver: Driver) -> dict[str, str]:
     """Return the options to start the system with: those that the seed picked, the plan needs and the user has set."""
     options = dict(trial.tunables or {})
-    for need, enabling in driver.options_for.items():
-        if any(need in fault.requirements for fault in plan.faults):
-            options |= enabling
+    for need in sorted({need for fault in plan.faults for need in fault.requirements}):
+        options |= options_enabling(driver, need)
     return options | trial.options

@@ -15,6 +15,7 @@ from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.projects import ProjectDriver
 from seatrial.harness.faults.episodes import FAILOVERS, FEW_KINDS, Setting
 from seatrial.harness.faults.generators.obligations import Rank, obligations_of
+from seatrial.harness.faults.membership import members_min_of
 from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, PlannedFault, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
@@ -139,6 +140,7 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         has_large_values=(trial.value_size or 0) >= LARGE_VALUE_BYTES,
         has_operations="operations" in trial.workloads,
         has_user_workload=any(map(plugins.is_reference, trial.workloads)),
+        members_min=members_min_of(driver, trial.nodes),
         may_spare_a_node=driver.majority_serves,
         writes_need_all_nodes=_writes_need_all_nodes(trial, driver),
         tells_state=_tells_state(driver),

@@ -15,7 +15,7 @@ from msgspec import json, structs
 
 from seatrial.checkers.problems import Signature
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.faults.rounds import Restarted, Round, RoundOutcome, Rounds, Shape, Writes, played_in
+from seatrial.harness.faults.rounds import Change, Restarted, Round, RoundOutcome, Rounds, Shape, Writes, played_in
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, Limits, Steps
 
@@ -123,6 +123,7 @@ def _without_a_part(one: Round) -> Iterator[Round]:
     yield structs.replace(one, restart=Restarted.NONE)
     yield structs.replace(one, reorder_ms=0)
     yield structs.replace(one, kills_leader=False)
+    yield structs.replace(one, change=Change.NONE)
     yield structs.replace(one, writers=1)
     yield structs.replace(one, shape=Shape.HEALED, companions=0, stranded=0)
 
