@@ -35,6 +35,7 @@ validation:
 nav:
   - Overview: index.md
   - Stress your tests: guides/stress.md
+  - Test runners under stress: guides/test-runners.md
   - Search your cluster:
       - start/tutorial.md
       - start/describe.md

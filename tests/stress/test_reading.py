@@ -128,8 +128,8 @@ java.lang.AssertionError: two votes
     ("output", "test", "message", "ran", "skipped"),
     [
         (RUST, "votes", "election.rs:14: two votes", 1, 1),
-        (PYTEST, "test_votes", "test_a.py:9: assert 2 == 1", 3, 3),
-        (UNITTEST, "test_votes", "a.py:7: AssertionError: two votes", 2, 1),
+        (PYTEST, "", "test_a.py:9: assert 2 == 1", 3, 3),
+        (UNITTEST, "", "a.py:7: AssertionError: two votes", 2, 1),
         (GOOGLETEST, "Raft.Votes", "raft_test.cc:8: two votes", 2, 0),
         (JUNIT, "votes(raft.ElectionTest)", "ElectionTest.java:21: java.lang.AssertionError: two votes", None, 0),
         ("t: t.c:5: main: Assertion `votes == 1' failed.\n", "", "t.c:5: Assertion `votes == 1' failed.", None, 0),

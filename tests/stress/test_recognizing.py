@@ -6,13 +6,14 @@ from pathlib import Path
 
 import pytest
 from msgspec import structs
+from tests.stress.test_reports import event
 
 from seatrial.stress.directories import FINDING
 from seatrial.stress.failures import as_failure_of
 from seatrial.stress.go_output import started_tests
 from seatrial.stress.reading import read
 from seatrial.stress.recognizing import Watch
-from seatrial.stress.result import Finding, Need, Place
+from seatrial.stress.result import Finding, Need, Place, Symptom
 from seatrial.stress.runs import Rules
 from seatrial.stress.storing import FindingFile, Recipe, StoredFailure
 from seatrial.text.surrogates import encode_json
@@ -36,7 +37,6 @@ def watch_for(output, directory, *, source="", is_old=False, one_test="", **chan
         schedules=9,
         needs=Need.ORDER,
         output=output,
-        test_file=failure.test_file,
         subtest=failure.subtest,
         place=failure.location,
         source=source,
@@ -45,7 +45,7 @@ def watch_for(output, directory, *, source="", is_old=False, one_test="", **chan
     recipe = structs.replace(recipe, tests=reading.ran or 1, case=one_test or "program", is_one_test=bool(one_test))
     if is_old:
         with tempfile.TemporaryDirectory() as stored:
-            finding = structs.replace(finding, test_file="", subtest="", place=Place())
+            finding = structs.replace(finding, subtest="", place=Place())
             Path(stored, FINDING).write_bytes(encode_json(FindingFile(format=1, finding=finding, recipe=recipe)))
             opened = StoredFailure.open(Path(stored))
         return Watch(opened.finding, opened.recipe, directory)
@@ -73,34 +73,46 @@ def test_a_subtest_that_may_have_run_beside_it_must_not_be_skipped_either():
 @pytest.mark.parametrize(
     ("output", "has_passed"),
     [
-        ("PASSED a.py::TestA::test_b[x y]\nPASSED a.py::test_c\n2 passed in 0.1s\n", True),
-        ("PASSED a.py::test_new\nPASSED a.py::test_c\n2 passed in 0.1s\n", False),
+        (event("passed", "a.py::test_b") + event("passed", "a.py::test_c"), True),
+        (event("passed", "other.py::test_b") + event("passed", "a.py::test_c"), False),
+        (event("expected", "a.py::test_b") + event("passed", "a.py::test_c"), False),
+        (event("skipped", "a.py::test_b") + event("passed", "a.py::test_c"), False),
+    ],
+)
+def test_a_reported_test_must_pass_by_name(output, has_passed):
+    assert watch_for(event("failed", "a.py::test_b"), ".").count(read(output, 0, ".")) is has_passed
+
+
+@pytest.mark.parametrize(
+    ("output", "has_passed"),
+    [
         ("2 passed in 0.1s\n", True),
         ("1 passed, 1 xfailed in 0.1s\n", False),
         ("2 passed, 1 skipped in 0.1s\n", False),
         ("1 passed in 0.1s\n", False),
     ],
 )
-def test_a_test_of_pytest_must_pass_by_name_or_else_by_the_counts(output, has_passed):
+def test_a_test_of_a_runner_without_hooks_must_pass_by_the_counts(output, has_passed):
     assert watch_for(PYTEST_FAILED, ".").count(read(output, 0, ".")) is has_passed
 
 
-@pytest.mark.parametrize("is_old", [False, True])
+@pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize(
-    ("failed", "passed"),
+    ("output", "test", "test_file", "full_name"),
     [
-        (PYTEST_FAILED, "PASSED {}.py::TestA::test_b[x y]\n2 passed in 0.1s\n"),
-        (
-            PYTEST_FAILED.replace("a.py", "helper.py") + "FAILED a.py::TestA::test_b[x y] - assert [0]\n",
-            "PASSED {}.py::TestA::test_b[x y]\n2 passed in 0.1s\n",
-        ),
-        (f"{'=' * 70}\nFAIL: test_b (a.A.test_b)\nlost\n", "test_b ({}.A.test_b) ... a log line\nok\n"),
+        (PYTEST_FAILED, "TestA.test_b[x y]", "a.py", "a.py::TestA::test_b[x y]"),
+        ("b.py:1: \nFAILED t/a.py::A::test_b[0.5] - lost\n", "A.test_b[0.5]", "t/a.py", "t/a.py::A::test_b[0.5]"),
+        ("FAIL: test_b (a.A.test_b)\n", "test_b", "a.A.test_b", "a.A.test_b"),
+        ("FAIL: test_b (a.A)\n", "test_b", "a.A", "a.A.test_b"),
     ],
-    ids=["pytest", "pytest-summary", "unittest"],
 )
-def test_a_test_of_the_same_name_in_another_file_does_not_stand_in(failed, passed, is_old):
-    watch = watch_for(failed, ".", is_old=is_old)
-    assert [watch.count(read(passed.format(file), 0, ".")) for file in ("a", "other")] == [True, False]
+def test_an_earlier_failure_of_python_gets_the_id_of_its_test(tmp_path, version, output, test, test_file, full_name):
+    counts = {"number": 1, "failed": 1, "schedules": 9}
+    finding = Finding(test=test, group="", symptom=Symptom.FAILURE, message="", needs=Need.ORDER, **counts)
+    finding = structs.replace(finding, output=output, test_file=test_file if version == 2 else "")
+    recipe = Recipe(arguments=(), directory="", together=False, slow=False, rules=Rules())
+    (tmp_path / FINDING).write_bytes(encode_json(FindingFile(format=version, finding=finding, recipe=recipe)))
+    assert StoredFailure.open(tmp_path).finding.test == full_name
 
 
 def test_a_test_of_the_same_name_in_another_package_does_not_stand_in():

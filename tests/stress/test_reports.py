@@ -20,7 +20,7 @@ def test_the_events_name_count_and_place_the_tests():
     output += event("passed", "d", subtest="i=2") + event("passed", "d") + "9 passed in 0.1s\n"
     reading = read(output, 1, ".")
     (failure,) = reading.failures
-    assert (failure.identity, failure.subtest, failure.message) == (("d", "t.py:4"), "d/i=1", "i=1: t.py:4: lost")
+    assert (failure.identity, failure.subtest, failure.message) == (("d", "t.py:4"), "d/i=1", "d/i=1: t.py:4: lost")
     assert (reading.ran, reading.skipped, reading.expected_failures, reading.passes) == (3, 1, 1, ("a", "d/i=2"))
     assert read(output, 0, ".").failures == ()
 

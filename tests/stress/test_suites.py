@@ -1,3 +1,6 @@
+import json
+from dataclasses import replace
+
 import pytest
 
 from seatrial.stress.suites import ctest_tests, go_subtests, go_tests
@@ -30,6 +33,18 @@ def invocation(line, **environment):
         ("deps/raft-0123456789abcdef --exact a", {"CARGO_MANIFEST_DIR": "/", "NEXTEST": "1"}, Kind.OTHER, True),
         ("./raft_test", {"CTEST_INTERACTIVE_DEBUG_MODE": "1"}, Kind.OTHER, True),
         ("./raft_test", {}, Kind.OTHER, False),
+        (".venv/bin/pytest -x", {}, Kind.PYTHON, False),
+        ("python3.13t -X dev -m unittest discover", {}, Kind.PYTHON, False),
+        ("python -m coverage run -m pytest", {}, Kind.PYTHON, False),
+        ("uv run --with pytest python -m pytest", {}, Kind.PYTHON, False),
+        ("uv run --with pytest script.py", {}, Kind.OTHER, False),
+        ("python -m tool -m pytest", {}, Kind.OTHER, False),
+        ("pytest", {"CTEST_INTERACTIVE_DEBUG_MODE": "1"}, Kind.OTHER, True),
+        ("node --import tsx --test", {}, Kind.NODE, False),
+        ("npx vitest run", {}, Kind.NODE, False),
+        ("npx jest --watch", {}, Kind.OTHER, False),
+        ("node --test --test-isolation=none", {}, Kind.OTHER, False),
+        ("node server.js --testing", {}, Kind.OTHER, False),
     ],
 )
 def test_the_kind_of_a_command(line, environment, kind, is_runner):
@@ -64,6 +79,13 @@ def test_only_a_test_with_several_subtests_is_split_and_the_users_filter_remains
 def test_only_gos_own_exec_flag_is_removed():
     arguments = ("go", "test", "-exec", "x y", "--exec=z", "-race", "-args", "-exec", "kept")
     assert go_tests.without_exec(arguments) == ("go", "test", "-race", "-args", "-exec", "kept")
+
+
+def test_a_script_of_npm_is_followed_to_its_runner(tmp_path):
+    scripts = {"test": "npm run lint && npm run unit", "unit": "jest --ci", "lint": "eslint .", "loop": "npm run loop"}
+    (tmp_path / "package.json").write_text(json.dumps({"scripts": scripts}))
+    commands = [replace(invocation(line), directory=str(tmp_path)) for line in ("npm t", "yarn lint", "npm run loop")]
+    assert list(map(kind_of, commands)) == [Kind.NODE, Kind.OTHER, Kind.OTHER]
 
 
 def test_a_flag_for_ctest_comes_before_the_arguments_that_it_forwards():

@@ -437,7 +437,7 @@ def test_no_module_is_dead() -> None:
     entry_points = {"cli.launcher", "pytest_plugin", "pytest_plugin.hooks", "simtest.search.strategies", "api"}
     for path in MODULES:
         name = name_of(path)
-        if path.name in ("__init__.py", "__main__.py") or name in entry_points:
+        if path.name in ("__init__.py", "__main__.py") or name in entry_points or is_within(name, "stress.hooks"):
             continue
         assert f"seatrial.{name}" in imported, f"{path} is imported by nobody"
 

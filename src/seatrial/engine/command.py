@@ -49,6 +49,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
         writable: Directories that it can write to, besides `layers.usual_directories`.
         limit_s: The virtual time after which it is stopped.
         spin_s: The CPU time after which a thread that makes no system call ends the run.
+        selection: A text that the program can read from /seatrial/selection, such as the name of a test.
     """
 
     arguments: tuple[str, ...]
@@ -60,6 +61,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
     spin_s: int = 10
     user: int = msgspec.field(default_factory=os.geteuid)
     group: int = msgspec.field(default_factory=os.getegid)
+    selection: str | msgspec.UnsetType = msgspec.UNSET
 
     @classmethod
     def here(cls, arguments: Sequence[str], **changes: Any) -> Self:
@@ -194,6 +196,7 @@ def settings_of(command: Command, schedule: Schedule, program: str, work_s_max: 
         group=command.group,
         until_ns=int(command.limit_s * 1e9),
         spin_s=command.spin_s,
+        selection=command.selection or None,
         subtest=schedule.subtest,
         surveys=schedule.survey.value,
         work_max_ns=None if work_s_max == math.inf else max(1, round(work_s_max * 1e9)),
@@ -305,7 +308,8 @@ def run_with(
     else:
         known_hashes = _known_hashes_of(str(settings.program))
         settings = replace(settings, known_hashes=tuple(known_hashes))
-        plan, execution, output = polling.loops_of(command.directory, command.arguments).run(attempt, given)
+        loops = polling.loops_of(command.directory, (*command.arguments, command.selection or ""))
+        plan, execution, output = loops.run(attempt, given)
         known_hashes.extend(execution.hashed)
     for path, reason in execution.read_only.items():
         is_needed = path in layers.TEMPORARY or Path(str(settings.directory)).is_relative_to(path)

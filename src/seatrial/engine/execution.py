@@ -67,6 +67,7 @@ class Settings:
         known_hashes: The `Execution.hashed` of earlier runs.
         holds: Each is the result of `schedules.Hold.encode`.
         ranking: The result of `schedules.Ranking.encode`.
+        selection: The content of /seatrial/selection, if that file is to exist.
         subtest: The `schedules.Schedule.subtest`.
         surveys: The blocks whose visits are counted, as a `schedules.Survey`.
         work_max_ns: The work after which the run is stopped, as `native/threads/pace.c` counts that.
@@ -116,6 +117,7 @@ class Settings:
     known_hashes: Sequence[str] = ()
     holds: Sequence[str] = ()
     ranking: str | None = None
+    selection: str | None = None
     subtest: str | None = None
     surveys: int | None = None
     work_max_ns: int | None = None

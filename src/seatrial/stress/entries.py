@@ -84,7 +84,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """One failure of a test.
 
     Attributes:
-        group: The package or test target, and `test_file` the file, as in a `Finding`.
+        group: The package or test target, as in a `Finding`.
         case: The name of the case that has run it. It differs from `test` if several tests ran together.
         subtest: The subtest to which that case was narrowed, if any.
     """
@@ -93,7 +93,6 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     accepted: str = ""
     test: str
     group: str = ""
-    test_file: str = ""
     case: str
     subtest: str = ""
     place: Site
@@ -103,7 +102,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     @property
     def identity(self) -> Hashable:
         """The fields that two files' entries for one failure share, however their users have edited them."""
-        return self.group, self.test_file, self.test, self.place
+        return self.group, self.test, self.place
 
     @property
     def schedule(self) -> Schedule:
@@ -117,7 +116,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     def may_have(self, failure: Failure, case: Case) -> bool:
         """Return whether a failure is of its test. One without a name, such as a leak, may be of any in the program."""
-        if self.group != case.group or self.test_file != failure.test_file:
+        if self.group != case.group:
             return False
         if failure.test:
             return failure.test == self.test

@@ -25,14 +25,12 @@ class Failure:
     """One failure in a run.
 
     Attributes:
-        test_file: The file or the module of the test, if its runner lets tests in several have one name.
         subtest: The full name of the subtest that has failed, or the name of the test inside a test of CTest.
         location: The line that has reported the failure, if the output names one.
         is_after_test: Whether the program has failed after its tests had passed, as it does in a leak check.
     """
 
     test: str = ""
-    test_file: str = ""
     subtest: str = ""
     symptom: Symptom = Symptom.FAILURE
     message: str

@@ -149,7 +149,7 @@ def _failures_of(sources: Sequence[Source], root: Path) -> tuple[list[Finding], 
 
 
 def _identity_of(failure: Finding) -> Hashable:
-    return failure.group, failure.test_file, failure_of(failure).identity, bool(failure.doubt)
+    return failure.group, failure_of(failure).identity, bool(failure.doubt)
 
 
 def _copied(source: Source, failure: Finding, number: int, root: Path) -> Finding:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import signal
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Final
@@ -47,7 +47,6 @@ SANITIZER_LOCATION: Final = re.compile(r"(?P<file>[^\s:]+):(?P<line>\d+)")
 # The lines with which a runner rejects its arguments. Each pattern's first group is the message.
 USAGE_ERRORS: Final = (
     _lines(r"^(?:ERROR: )?usage: .*\n(?: .*\n)*(\S.*: error: .*)"),  # pytest and unittest
-    _lines(r"^(ERROR: (?:file or directory not found|not found|Wrong expression passed|Unknown config option).*)"),
     _lines(r"^(\S*python[\d.]*: (?:No module named|can't open file) .*)"),
     _lines(
         r'^((?:flag provided but not defined|flag needs an argument|invalid .*value ".*" for (?:flag )?)[: ]*-.*)'
@@ -66,12 +65,8 @@ CACHED_RESULT: Final = _lines(
     r"|^\S+ +\(cached\) PASSED"  # Bazel
     r"|^> Task \S*:\w*[tT]est (?:UP-TO-DATE|FROM-CACHE)$"  # Gradle
 )
-PYTEST_HEADING: Final = _lines(r"^_+ (?:ERROR at \w+ of )?([^_\s]\S*(?:\[.*\])?) _+$")
-UNITTEST_HEADING: Final = _lines(r"^={70}\n(?:FAIL|ERROR): (\S+)")
 # Each match begins the report on a failed test, which reaches to the next match.
 FAILED_TESTS: Final = (
-    PYTEST_HEADING,
-    UNITTEST_HEADING,
     _lines(r"^\[ RUN      \] (\S+)$(?=(?:\n(?!\[ RUN|\[       OK|\[  SKIPPED).*)*?\n\[  FAILED  \] \1)"),  # GoogleTest
     _lines(r"^\d+\) (\w+(?:\[.*\])?\([\w.$]+\))$"),  # JUnit 4
     _lines(r"^(?:\[ERROR\] )?(?!Tests run)(\S+) .*Time elapsed.*<<< (?:FAILURE|ERROR)!$"),  # Maven
@@ -94,12 +89,6 @@ NAMED_RESULTS: Final = (
     ("[ RUN      ] ", _lines(r"\[       OK \] (\S+)")),  # GoogleTest
     ("Test project ", _lines(r"^ *\d+/\d+ Test +#\d+: (.+?) \.* +Passed ")),  # CTest
 )
-# A line of pytest's summary. It lists the tests that have passed only with -rp.
-PYTEST_RESULT: Final = _lines(r"^(PASSED|FAILED|ERROR) ([^:\n]+)::([^[\s]+)(\[.*?\](?= - |$))?")
-PYTEST_FRAME: Final = _lines(r"^(\S+\.py):\d+: ")
-UNITTEST_MODULE: Final = re.compile(r" \(([\w.]+)\)")
-# A test's own output may come between its name and its result.
-UNITTEST_PASSED: Final = _lines(r"^(\w+) \(([\w.]+)\)(?:\n.*)? \.\.\. (?!skipped|expected failure|FAIL|ERROR)")
 CTEST_PREFIX: Final = _lines(r"^\d+: ")  # With -V, CTest puts the test's number before each line of its output.
 EXPECTED_FAILURES: Final = re.compile(r"(?:expected failures=|(?=\d+ x(?:failed|passed)))\b(\d+)")
 # A line of source, as a program's own macro for checks prints it.
@@ -135,7 +124,7 @@ class Reading:
     Attributes:
         ran: The number of tests without the skipped ones, or None if the program does not count its tests.
         passed: The tests and subtests that have passed, or None if the program does not name them.
-        passes: The same names in order, with repetitions. A name that has a `test_file` occurs with it too.
+        passes: The same names in order, with repetitions.
         skipped_names: The tests and subtests of Go that have skipped themselves.
         states: The state of each test, if the hooks of a runner have reported them.
         running: The last test that has started and not ended, according to those hooks.
@@ -174,11 +163,7 @@ def read(
     has_no_tests = status in FOUND_NO_TESTS and ran == 0
     named = _named_failures(reported, output, status, directory) if status else []
     if report := _sanitizer_report(output, has_sanitizer):
-        failures = (
-            [replace(report, test=named[0].test, test_file=named[0].test_file)]
-            if len({one.test for one in named}) == 1
-            else [report]
-        )
+        failures = [replace(report, test=named[0].test)] if len({one.test for one in named}) == 1 else [report]
     elif status and not has_no_tests:
         failures = distinct(named) or [_unnamed(output, status)]
     elif pattern and (match := pattern.search(output)):
@@ -214,7 +199,7 @@ def _named_failures(reported: reports.Report, output: str, status: int, director
         failures = [*failures, replace(_unnamed(output, status), test=reported.running[-1])]
     if failures:
         return failures
-    last_of_each_test = {(one.test_file, one.test, one.subtest): one for one in _failed_tests(output, directory)}
+    last_of_each_test = {(one.test, one.subtest): one for one in _failed_tests(output, directory)}
     return list(last_of_each_test.values())
 
 
@@ -258,23 +243,9 @@ def _passed_tests(output: str) -> list[str] | None:
     """One command may run several frameworks, as CTest does."""
     named = [go_output.passed_tests(output), rust_output.passed_tests(output)]
     named += [passed_test.findall(output) for start, passed_test in NAMED_RESULTS if start in output]
-    with_files = [(file, name) for result, file, name in _pytest_results(output) if result == "PASSED"]
-    with_files += [(module, name) for name, module in UNITTEST_PASSED.findall(output)] if " ... " in output else []
-    named += [[name, qualified(file, name)] for file, name in with_files]
     if all(names is None for names in named):
         return None
     return [name for names in named for name in names or ()]
-
-
-def qualified(test_file: str, test: str) -> str:
-    return f"{test_file}::{test}" if test_file else test
-
-
-def _pytest_results(output: str) -> list[tuple[str, str, str]]:
-    """Return the result, the file and the name of each test in pytest's summary. The names are those of headings."""
-    return [
-        (result, file, name.replace("::", ".") + case) for result, file, name, case in PYTEST_RESULT.findall(output)
-    ]
 
 
 def _sanitizer_report(output: str, has_sanitizer: Callable[[Sanitizer], bool]) -> Failure | None:
@@ -296,27 +267,13 @@ def _failed_tests(output: str, directory: str) -> Iterator[Failure]:
     """Yield the failures that a framework has reported. Of several for one test, the last has ended it."""
     yield from go_output.failed_tests(output, directory)
     yield from rust_output.failed_tests(output)
-    failed_in_summary = [(file, name) for result, file, name in _pytest_results(output) if result != "PASSED"]
     for heading in FAILED_TESTS:
         _, *parts = heading.split(output)
         for name, report in zip(parts[::2], parts[1::2], strict=True):
             first_line = next(filter(None, map(str.strip, report.splitlines())), "the test failed")
-            test_file = ""
-            if heading is PYTEST_HEADING:
-                test_file = _file_of_pytest(name, report, failed_in_summary)
-            elif heading is UNITTEST_HEADING and (module := UNITTEST_MODULE.match(report)):
-                test_file = module[1]
-            yield replace(_described(report) or Failure(message=first_line), test=name, test_file=test_file)
+            yield replace(_described(report) or Failure(message=first_line), test=name)
     if panic := go_output.panic_in(output):
         yield panic
-
-
-def _file_of_pytest(name: str, report: str, failed_in_summary: Sequence[tuple[str, str]]) -> str:
-    """Return the file that the summary gives a failed test. If it gives none or several, the traceback begins there."""
-    files = {file for file, failed in failed_in_summary if failed == name}
-    if len(files) == 1:
-        return files.pop()
-    return frame[1] if (frame := PYTEST_FRAME.search(report)) else ""
 
 
 def _described(report: str) -> Failure | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from seatrial.stress.failures import Failure, wording_of
-from seatrial.stress.reading import Reading, qualified
+from seatrial.stress.reading import Reading
 from seatrial.stress.result import Finding, Symptom
 from seatrial.stress.sources import lines_with
 from seatrial.stress.storing import Recipe
@@ -28,7 +28,7 @@ class Watch:
         self._todays_lines = lines_with(finding.source, self._stored.location, directory)
         self._is_named = recipe.is_one_test or finding.test != recipe.case
         self._subtest = _subtest_that_must_run(self._stored, recipe)
-        self.name = qualified(finding.test_file, self._subtest or finding.test)
+        self.name = self._subtest or finding.test
         self.passes = 0
         self.has_recurred = False
         self.was_seen_by_name = not self._is_named
@@ -37,8 +37,7 @@ class Watch:
         return self._may_be_of_test(failure) and self._is_at_place(failure)
 
     def _may_be_of_test(self, failure: Failure) -> bool:
-        files = {failure.test_file, self._finding.test_file} - {""}
-        return not self._is_named or (failure.test == self._finding.test and len(files) <= 1)
+        return not self._is_named or failure.test == self._finding.test
 
     def matches_finding(self, finding: Finding) -> bool:
         return self.matches(failure_of(finding))
@@ -120,7 +119,6 @@ def _subtest_that_must_run(stored: Failure, recipe: Recipe) -> str:
 def failure_of(finding: Finding) -> Failure:
     return Failure(
         test=finding.test,
-        test_file=finding.test_file,
         subtest=finding.subtest,
         symptom=finding.symptom,
         location=finding.place,

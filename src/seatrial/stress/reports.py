@@ -26,12 +26,14 @@ EVENT_BYTES: Final = re.compile(EVENT.pattern.encode())
 class Kind(StrEnum):
     BEGAN = "began"  # A runner has started. If no further event follows, it has run no test.
     REJECTED = "rejected"  # The runner has rejected its arguments.
+    COVERS = "covers"  # The runner measures coverage.
     LISTED = "listed"
     STARTED = "started"
     PASSED = "passed"
     FAILED = "failed"
     SKIPPED = "skipped"
     EXPECTED = "expected"  # The test has run, but its failure would not count.
+    ENDED = "ended"  # The test no longer runs. If it has no outcome, it is only a group of tests.
 
 
 STATES: Final = {
@@ -65,8 +67,8 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
 
     def as_failure(self) -> Failure:
         location = Place(self.file, self.line)
-        message = ": ".join(filter(None, [self.subtest, location.describe(), self.message or "the test failed"]))
         subtest = self.full_name if self.subtest else ""
+        message = ": ".join(filter(None, [subtest, location.describe(), self.message or "the test failed"]))
         return Failure(test=self.test, subtest=subtest, message=message, location=location)
 
 
@@ -102,6 +104,8 @@ class Report:
             self.failures.append(event.as_failure())
         elif event.event is Kind.PASSED and self.states.get(event.full_name) is not State.FAILED:
             self.passes.append(event.full_name)
+        elif event.event is Kind.ENDED:
+            self._end(event.test)
         if not event.test or event.event not in STATES:
             return
         if event.event is Kind.FAILED:
@@ -116,8 +120,14 @@ class Report:
         self.expected_failures += event.event is Kind.EXPECTED
         if event.event is Kind.STARTED:
             self.running.append(event.test)
-        elif event.test in self.running:
-            self.running.remove(event.test)
+        else:
+            self._end(event.test)
+
+    def _end(self, test: str) -> None:
+        if test in self.running:
+            self.running.remove(test)
+        if self.states.get(test) is State.UNKNOWN:
+            del self.states[test]
 
 
 def events_in(output: str) -> list[Event]:

@@ -106,7 +106,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         failed: The number of the drawn `schedules` in which it failed. Shrinking and controls do not count.
-        test_file: The file or the module of the test, if its runner lets tests in several have one name.
+        test_file: It is "", because `test` includes the file. Only a stored failure of an earlier release has one.
         place: The line that has reported the failure, `source` its text, and `path` the whole path of its file.
         is_after_test: Whether the test itself has passed, and its program has failed afterwards.
         with_neighbours: Whether it has occurred in a whole program whose tests otherwise ran alone.
@@ -289,4 +289,4 @@ class StressResult(msgspec.Struct, frozen=True, kw_only=True):
 
     def title_of(self, name: str, group: str) -> str:
         """Return a test's name, with its group if the command has several."""
-        return f"{name} ({group})" if any(case.group != group for case in self.cases) else name
+        return f"{name} ({group})" if name != group and any(case.group != group for case in self.cases) else name

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from seatrial.engine.command import Command, Ending, Outcome, run, run_natively
 from seatrial.engine.explanation import Explanation
@@ -30,8 +30,6 @@ from seatrial.text.preparations import preparations
 DEADLINE_WORK_S: Final = 300  # No schedule may work for longer.
 LISTING_TIMEOUT_S: Final = 300
 COVERAGE_TIMEOUT_S: Final = 3600
-PYTEST_USAGE_ERROR: Final = 4
-USAGE_CHARACTERS_MAX: Final = 300
 
 
 class Cancelled(Exception):
@@ -162,8 +160,6 @@ class Reader:
         status = outcome.status if outcome.ending is Ending.EXITED else 0
         output = outcome.output.decode(errors="replace")
         reading = read(output, status, self._command.directory, self._pattern, partial(self._has_sanitizer, outcome))
-        if status == PYTEST_USAGE_ERROR and not reading.usage_error and _has_run_pytest(outcome):
-            reading = replace(reading, usage_error=" ".join(plain(output).split())[:USAGE_CHARACTERS_MAX])
         failures = [self._with_place_of_crash(failure, outcome) for failure in reading.failures]
         if outcome.ending in (Ending.DEADLOCK, Ending.TIMEOUT):
             hang = _hang_in(outcome)
@@ -194,10 +190,6 @@ class Reader:
         return replace(failure, location=Place(frame.file, int(frame.line or 0), frame.function)) if frame else failure
 
 
-def _has_run_pytest(outcome: Outcome) -> bool:
-    return any("/_pytest/" in path for path in outcome.execution.inputs)
-
-
 def _hang_in(outcome: Outcome) -> Failure:
     if outcome.ending is Ending.DEADLOCK:
         return Failure(symptom=Symptom.DEADLOCK, message="deadlock: every thread waits without a timeout")
@@ -213,6 +205,7 @@ def command_of(invocation: Invocation, *, limit_s: float, writable: Sequence[str
         date_ns=time.time_ns(),
         limit_s=limit_s,
         writable=tuple(writable),
+        selection=invocation.selection or UNSET,
     )
 
 

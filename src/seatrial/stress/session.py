@@ -33,7 +33,7 @@ from seatrial.stress.runs import Cancelled, Rules, Run, Runner, TooCostly
 from seatrial.stress.settings import Settings
 from seatrial.stress.storing import Store
 from seatrial.stress.suites.go_subtests import subtests_of
-from seatrial.stress.suites.model import Case, Program, Suite
+from seatrial.stress.suites.model import COVERAGE_FILES, Case, Program, Suite
 from seatrial.stress.tracks import Inquiry, ProgramTracks, Source, Track
 from seatrial.text.display import Display
 from seatrial.text.preparations import preparations
@@ -42,7 +42,6 @@ from seatrial.text.wording import plural
 POLL_S: Final = 0.1
 RUNS_IN_FLIGHT_PER_WORKER: Final = 4  # If there are few cases, this many may overtake a slow run.
 WRITABLE_MAX: Final = 16
-COVERAGE_FILES: Final = ("*.gcda", "*.profraw", "*/.coverage", "*/.coverage.*", "*/coverage.xml", "*/jacoco.exec")
 
 
 class Session:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import re
 import shutil
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
@@ -32,14 +33,13 @@ from seatrial.stress.directories import FINDING, RESULT
 from seatrial.stress.failures import as_failure_of
 from seatrial.stress.go_output import started_tests
 from seatrial.stress.judging import Standing
-from seatrial.stress.reading import plain, qualified, read
+from seatrial.stress.reading import plain, read
 from seatrial.stress.reports import without_events
 from seatrial.stress.result import FORMAT, Finding, Phase, Place, ShownHold, StressResult
 from seatrial.stress.runs import Reader, Rules
 from seatrial.stress.sources import source_at
 from seatrial.stress.stuck import place_at, stuck_in
-from seatrial.stress.suites.discovery import command_in
-from seatrial.stress.suites.go_tests import without_result_cache
+from seatrial.stress.suites.discovery import command_in, prepared
 from seatrial.stress.suites.model import Invocation
 from seatrial.stress.tracks import Inquiry, Kept
 from seatrial.text.surrogates import decode_json, encode_json
@@ -70,6 +70,7 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True):
     rules: Rules
     case: str = ""
     is_one_test: bool = False
+    is_part: bool = False
     test_directory: str = ""
     tests: int = 1
     skipped: int | None = None
@@ -126,7 +127,7 @@ class Store:
 
     def _public_among(self, variables: Mapping[str, str]) -> list[str]:
         """Return the names of the variables whose values come from the command line, or from Seatrial itself."""
-        uninherited = without_result_cache(command_in(self._recipe.directory, self._recipe.arguments, {}))
+        uninherited = prepared(command_in(self._recipe.directory, self._recipe.arguments, {}))
         return [name for name, value in uninherited.environment.items() if variables.get(name) == value]
 
     def _recipe_of(self, inquiry: Inquiry) -> Recipe:
@@ -139,11 +140,12 @@ class Store:
             rules=track.runner.rules,
             case=case.name,
             is_one_test=case.is_one_test,
+            is_part=case.is_part,
             subtest=case.subtest,
             test_directory=os.path.relpath(case.invocation.directory, self._recipe.directory),
             tests=usual.ran or 1,
             skipped=usual.skipped + usual.expected_failures,
-            namesakes=usual.passes.count(qualified(failure.test_file, failure.subtest or failure.test)),
+            namesakes=usual.passes.count(failure.subtest or failure.test),
             started=_started_tests(inquiry),
         )
 
@@ -276,9 +278,10 @@ def _upgraded(content: FindingFile) -> FindingFile:
     Format 1 tried delays of up to 500 ms each, and has the file and the inner name of its test only in its output.
     Release 0.9.0 did not store the place and the subtest either, nor the number of skipped tests.
     """
-    if content.format == FORMAT:
-        return content
     finding, recipe = content.finding, content.recipe
+    if content.format == FORMAT:
+        return structs.replace(content, finding=_with_full_name(finding, finding.test_file))
+    finding = _with_full_name(finding, _test_file_in_output(finding))
     failures = read(finding.output, 1, str(Path(recipe.directory, recipe.test_directory))).failures
     if recipe.is_one_test:
         failures = tuple(as_failure_of(recipe.case, failure) for failure in failures)
@@ -288,11 +291,30 @@ def _upgraded(content: FindingFile) -> FindingFile:
         lacks_place = recipe.skipped is None and not finding.symptom.is_hang
         finding = structs.replace(
             finding,
-            test_file=failure.test_file,
             subtest=finding.subtest or failure.subtest,
             place=failure.location if lacks_place else finding.place,
         )
     return FindingFile(finding=finding, recipe=structs.replace(recipe, max_delay_ns=500_000_000))
+
+
+def _with_full_name(finding: Finding, test_file: str) -> Finding:
+    """Return a failure of pytest or unittest with the ID of its test, in place of a short name beside a file."""
+    if not test_file:
+        return finding
+    name, bracket, parameters = (finding.subtest or finding.test).partition("[")
+    if test_file.endswith(".py"):
+        full_name = f"{test_file}::{name.replace('.', '::')}{bracket}{parameters}"
+    else:
+        full_name = f"{test_file.removesuffix(f'.{name}')}.{name}"
+    return structs.replace(finding, test_file="", **{"subtest" if finding.subtest else "test": full_name})
+
+
+def _test_file_in_output(finding: Finding) -> str:
+    """Return the file in pytest's summary, the first in its traceback, or the module in unittest's heading."""
+    name, node = re.escape(finding.test), re.escape(finding.test).replace(r"\.", r"(?:\.|::)")
+    patterns = (rf"^FAILED (\S+\.py)::{node}( |$)", rf"_ {name} _+$[\s\S]*?^(\S+\.py):\d+: ", rf": {name} \(([\w.]+)\)")
+    matches = (re.search(pattern, finding.output, re.MULTILINE) for pattern in patterns)
+    return next((match[1] for match in matches if match), "")
 
 
 class _Header(msgspec.Struct):

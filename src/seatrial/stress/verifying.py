@@ -173,7 +173,7 @@ class Verifier:
         def wants(program: Case) -> bool:
             return not program.group or os.path.realpath(program.invocation.directory) == directory
 
-        together = not recipe.is_one_test
+        together = not (recipe.is_one_test or recipe.is_part)
         suite = suite_of(
             command, scratch, together=together, list_with=list_natively, progress=self._progress, wants=wants
         )
@@ -324,15 +324,10 @@ def _program_of(case: Case) -> bytes:
 
 
 def _naming_passed_tests(case: Case, finding: Finding) -> Case:
-    """Make pytest name the tests that pass, and CTest show the output that names those inside one of its tests."""
-    if case.group not in ("", ctest_tests.GROUP):
-        return case
-    invocation = case.invocation
-    if finding.subtest and ctest_tests.runs_tests(invocation.arguments):
-        invocation = ctest_tests.with_flags(invocation, "-V")
-    options = f"{invocation.environment.get('PYTEST_ADDOPTS', '')} -rpfE".strip()
-    environment = {**invocation.environment, "PYTEST_ADDOPTS": options}
-    return replace(case, invocation=replace(invocation, environment=environment))
+    """Make CTest show the output that names the tests inside one of its own."""
+    if finding.subtest and ctest_tests.runs_tests(case.invocation.arguments):
+        return replace(case, invocation=ctest_tests.with_flags(case.invocation, "-V"))
+    return case
 
 
 def _doubt_about_variables(failure: StoredFailure, changed: Collection[str]) -> str:

@@ -37,7 +37,6 @@ def _entry_of(inquiry: Inquiry) -> Entry:
         title=f"{test} {'hangs' if failure.symptom.is_hang else how}",
         test=test,
         group=case.group,
-        test_file=failure.test_file,
         case=case.name,
         subtest=case.subtest,
         place=Site.of(failure, run, directory),

@@ -243,7 +243,6 @@ def _finding_of(inquiry: Inquiry, judged: JudgedFailure, end: End) -> Finding:
         path=path_of(failure.location.file, track.case.invocation.directory),
         is_after_test=failure.is_after_test,
         with_neighbours=inquiry.is_of_whole,
-        test_file=failure.test_file,
         doubt=describe_doubt(judged.doubt, end) if judged.doubt else "",
     )
 

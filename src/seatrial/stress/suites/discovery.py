@@ -15,7 +15,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from seatrial.stress.suites import cargo_tests, ctest_tests, go_tests, java_builds, java_tests
+from seatrial.stress.suites import cargo_tests, ctest_tests, go_tests, java_builds, java_tests, node_tests, python_tests
 from seatrial.stress.suites.capture import original_environment
 from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Program, Suite
 from seatrial.text.display import Display
@@ -31,6 +31,8 @@ class Kind(Enum):
     NEXTEST = auto()
     CTEST = auto()
     JAVA_BUILD = auto()  # Maven or Gradle
+    PYTHON = auto()
+    NODE = auto()
     GO_PROGRAM = auto()  # Seatrial is the -exec of `go test`.
     CARGO_PROGRAM = auto()  # Seatrial is Cargo's runner.
     OTHER = auto()
@@ -50,7 +52,13 @@ def kind_of(command: Invocation) -> Kind:
     if go_tests.is_started_by_go(command.arguments):
         return Kind.GO_PROGRAM
     is_cargos = cargo_tests.is_started_by_cargo(command) and "NEXTEST" not in command.environment
-    return Kind.CARGO_PROGRAM if is_cargos else Kind.OTHER
+    if is_cargos:
+        return Kind.CARGO_PROGRAM
+    if any(name in command.environment for name in RUNNER_VARIABLES):  # The tool takes the command for one test.
+        return Kind.OTHER
+    if python_tests.place_of_runner(command.arguments) is not None:
+        return Kind.PYTHON
+    return Kind.NODE if node_tests.runs_tests(command) else Kind.OTHER
 
 
 def is_for_a_test_tool(command: Invocation) -> bool:
@@ -119,6 +127,10 @@ def suite_of(
         progress.note("building the tests")
     if kind is Kind.NEXTEST and not together:
         return Suite(programs=cargo_tests.build_for_nextest(command, scratch, progress))
+    if kind is Kind.NODE and not together:
+        _require_program(command)
+        if (files := node_tests.build(command, scratch, suite, list_with, progress)) is not None:
+            return replace(suite, programs=[Program([file]) for file in _with_distinct_groups(files)])
     if kind is Kind.GO_TEST:
         programs = go_tests.build(command, scratch, suite, cover, progress)
     elif kind is Kind.CARGO_TEST:
@@ -127,7 +139,8 @@ def suite_of(
         programs = java_builds.build(command, scratch, progress)
     else:
         _require_program(command)
-        programs = [_case_of(command, kind)]
+        started = python_tests.without_launcher(command, scratch, progress) if kind is Kind.PYTHON else command
+        programs = [_case_of(command, kind, started)]
         if kind is Kind.GO_PROGRAM and cover:
             suite.coverage = go_tests.coverage_run(command, cover).decode(errors="replace").splitlines()
     is_go, is_rust = kind in (Kind.GO_TEST, Kind.GO_PROGRAM), kind in (Kind.CARGO_TEST, Kind.CARGO_PROGRAM)
@@ -138,7 +151,7 @@ def suite_of(
             cover(program, ["*.profraw"])
         if progress.is_due():
             progress.show(f"listing the tests of {program.group or program.name}")
-        if together or program.obstacle or kind is Kind.OTHER:
+        if together or program.obstacle or kind in (Kind.OTHER, Kind.NODE):
             suite.programs.append(Program([program]))
         elif is_go:
             go_tests.add_tests(program, suite, list_with)
@@ -146,12 +159,15 @@ def suite_of(
             cargo_tests.add_tests(program, suite, list_with)
         elif kind is Kind.JAVA_BUILD:
             java_tests.add_tests(program, suite, list_with)
+        elif kind is Kind.PYTHON:
+            python_tests.add_tests(program, suite, list_with, cover)
         else:
             suite.programs.append(ctest_tests.split(program, list_with))
     return suite
 
 
-def _case_of(command: Invocation, kind: Kind) -> Case:
+def _case_of(command: Invocation, kind: Kind, started: Invocation) -> Case:
+    """`started` is the command without its launcher, if it has one."""
     if kind is Kind.GO_PROGRAM:
         return go_tests.whole(command, ".")
     if kind is Kind.CARGO_PROGRAM:
@@ -161,7 +177,12 @@ def _case_of(command: Invocation, kind: Kind) -> Case:
             name=command.arguments[command.arguments.index("--exact") + 1], invocation=command, is_one_test=True
         )
     name = shlex.join([Path(command.arguments[0]).name, *command.arguments[1:]])
-    return Case(name=name, invocation=go_tests.without_result_cache(command))
+    return Case(name=name, invocation=prepared(started))
+
+
+def prepared(command: Invocation) -> Invocation:
+    """Return a command with the variables that any test tool below it needs."""
+    return python_tests.with_hooks(node_tests.without_update_check(go_tests.without_result_cache(command)))
 
 
 def _with_distinct_groups(programs: list[Case]) -> list[Case]:

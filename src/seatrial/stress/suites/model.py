@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple
+from pathlib import Path
+from typing import Final, NamedTuple
 
 from seatrial.stress.evidence import Doubt
+
+COVERAGE_FILES: Final = ("*.gcda", "*.profraw", "*/.coverage", "*/.coverage.*", "*/coverage.xml", "*/jacoco.exec")
+HOOKS: Final = Path(__file__).parents[1] / "hooks"  # The code that runs inside the test runners
 
 
 class CannotStress(Exception):
@@ -23,12 +27,14 @@ class Invocation:
 
     Attributes:
         env_prefix: The words `env NAME=VALUE…` that the user has put before the arguments. They have been applied.
+        selection: The name of the only test that the hooks of its runner must run, if any.
     """
 
     arguments: tuple[str, ...]
     directory: str
     environment: Mapping[str, str] = field(repr=False)
     env_prefix: tuple[str, ...] = field(default=(), repr=False)
+    selection: str = ""
 
     def with_arguments(self, arguments: Sequence[str]) -> Invocation:
         """Return the same program with other arguments."""
@@ -47,6 +53,7 @@ class Case:
     Attributes:
         group: The package or test target, or "" for a command that is run whole.
         is_one_test: Whether the invocation selects exactly one test, which has the case's name.
+        is_part: Whether it is a part of its command with several tests, such as a file.
         subtest: The full name of the only subtest of that test that it selects, if any.
         whole_test: With a `subtest`, the invocation that runs the other subtests too.
         own_timeout_s: The virtual time after which the program reports a timeout itself.
@@ -59,6 +66,7 @@ class Case:
     group: str = ""
     invocation: Invocation
     is_one_test: bool = False
+    is_part: bool = False
     subtest: str = ""
     whole_test: Invocation | None = None
     own_timeout_s: float | None = None

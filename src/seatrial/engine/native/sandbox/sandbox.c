@@ -194,6 +194,7 @@ static void build_root(void) {
     MUST(!stat("/proc", &status));
     proc_device = status.st_dev;
     MUST(write_file(OUTPUT_FILE, "") && !stat(OUTPUT_FILE, &status));
+    if (options.selection) MUST(write_file(SELECTION_FILE, options.selection));
     private_device = status.st_dev;
     output_inode = status.st_ino;
 }

@@ -12,6 +12,7 @@
 #define COMMAND_CPUS 4
 #define CHANGES_DIRECTORY "/seatrial/changes"
 #define ERRORS_FILE "/seatrial/errors"
+#define SELECTION_FILE "/seatrial/selection"
 
 /* Besides those of users and PIDs. */
 #define OWN_NAMESPACES (CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWUTS | CLONE_NEWIPC)

@@ -1,0 +1,93 @@
+"""Writes the events that `stress/reports.py` reads, and learns which tests to run. The hooks of both runners use it."""
+
+from __future__ import annotations
+
+import gc
+import io
+import json
+import os
+import sys
+import traceback
+from types import FrameType
+
+DIRECTORY = os.path.dirname(__file__)
+STANDARD_LIBRARY = os.path.dirname(os.__file__) + os.sep
+SELECTION_FILE = "/seatrial/selection"  # The engine writes it if one test runs alone.
+LIST_VARIABLE = "SEATRIAL_LISTS_TESTS"
+MESSAGE_CHARACTERS_MAX = 1000
+
+
+class Channel:
+    """The command's standard output, as it was before the runner could capture it.
+
+    Attributes:
+        is_open: Whether a runner of this process reports. One that its tests start must then stay silent.
+        lists: Whether the runner must only list its tests.
+        selects: Whether it must run only one of them.
+    """
+
+    is_open = False
+
+    def __init__(self) -> None:
+        Channel.is_open = True
+        self._descriptor = os.dup(1)
+        self.lists = bool(os.environ.pop(LIST_VARIABLE, ""))
+        self.selects = os.path.exists(SELECTION_FILE)
+        _restore_python_path()
+        if self.selects:
+            _write_each_line_at_once()
+
+    def close(self) -> None:
+        Channel.is_open = False
+        os.close(self._descriptor)
+
+    def send(self, event: str, test: str = "", **fields: object) -> None:
+        os.write(self._descriptor, f"\x1eseatrial {json.dumps({'event': event, 'test': test, **fields})}\n".encode())
+
+    def reject_missing(self, test: str) -> None:
+        self.send("rejected", message=f"{test} was listed, but has another name in this run; use --together")
+
+
+def _restore_python_path() -> None:
+    """The tests, and the processes that they start, see the user's own value."""
+    others = [entry for entry in os.environ.get("PYTHONPATH", DIRECTORY).split(os.pathsep) if entry != DIRECTORY]
+    if others:
+        os.environ["PYTHONPATH"] = os.pathsep.join(others)
+    else:
+        os.environ.pop("PYTHONPATH", None)
+
+
+def _write_each_line_at_once() -> None:
+    """A test that hangs never flushes its output."""
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True, errors="backslashreplace")
+
+
+def selection() -> str:
+    with open(SELECTION_FILE, "rb") as file:
+        return os.fsdecode(file.read())
+
+
+def await_selection() -> str:
+    """Return the name of the test to run. The runner has collected its tests."""
+    gc.freeze()  # The collections at the end of the run would otherwise visit every imported object.
+    return selection()
+
+
+def describe(error: BaseException) -> dict[str, object]:
+    """Return the message of an exception, and the innermost line of the project in its traceback."""
+    frames = list(traceback.walk_tb(error.__traceback__))
+    places = [(frame, line) for frame, line in frames if _is_of_project(frame)] or frames
+    lines = "".join(traceback.format_exception_only(type(error), error)).strip().splitlines()
+    message = lines[-1] if isinstance(error, SyntaxError) else lines[0]
+    fields: dict[str, object] = {"message": message[:MESSAGE_CHARACTERS_MAX]}
+    if places:
+        frame, line = places[-1]
+        fields.update(file=frame.f_code.co_filename, line=line or 0)
+    return fields
+
+
+def _is_of_project(frame: FrameType) -> bool:
+    file = frame.f_code.co_filename
+    is_installed = file.startswith((STANDARD_LIBRARY, "<")) or "/site-packages/" in file or "/dist-packages/" in file
+    return not is_installed and not frame.f_locals.get("__tracebackhide__")
