@@ -25,6 +25,7 @@ from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, load_reproductions, store_reproductions
 from seatrial.harness.trial.shrinking.verification import Verification
 from seatrial.harness.trial.shrinking.verifying import VARIED_SEEDS
+from seatrial.text.surrogates import encode_json
 
 CRASH = Signature("process-crashed", "panic", "compact")
 STALL, STALE = Signature("majority-stalls"), Signature("nonlinearizable")
@@ -183,10 +184,12 @@ def test_a_short_budget_names_one_that_is_enough(budget_s, tmp_path, capsys):
     subject = stored(tmp_path, scope_among())
     screen = Host(never).screen(subject, budget_s=budget_s)
     notes = capsys.readouterr().err.splitlines()
-    assert notes[1].startswith("about 4 runs must measure the old program, and about 10 runs of the script and 12 ")
-    estimate = notes.index("that takes about 52 s")
-    assert notes[estimate + 1].endswith(f"{budget_s} s, which will probably not suffice; --budget 70s probably would")
-    assert "starts afresh" in notes[estimate + 2]
+    assert notes[2] == (
+        "FIXED still needs about 4 runs that measure the old program, and about 9 passing runs of the script and 12 "
+        "variations, which takes about 50 s"
+    )
+    assert notes[3].endswith(f"{budget_s} s, which will probably not suffice; --budget 70s probably would")
+    assert "starts afresh" in notes[4]
     assert "CANNOT TELL" in screen and "1000" not in screen and load_reproductions(subject.run)[LOST].runs
     assert "FIXED" in Host(never).screen(subject, budget_s=int(re.search(r"use --budget (\d+)s", screen)[1]))
 
@@ -197,7 +200,7 @@ def test_an_estimate_that_outgrows_the_budget_gets_one_warning():
     warnings = []
     for passes, now_s in enumerate([0, 2, 4, 9, 12]):
         clock.now_us = lambda now_s=now_s: now_s * 1e6
-        progress.update(Verification(before=Reproduction(4, 4), passes=passes, variations_needed=12))
+        progress.update(Verification(before=Reproduction(4, 4), runs=passes, passes=passes, variations_needed=12))
         warnings.append(sum("not suffice; --budget 3m" in note for note in notes))
     assert warnings == [0, 0, 0, 1, 1]
 
@@ -206,10 +209,55 @@ def test_an_estimate_that_outgrows_the_budget_gets_one_warning():
 def test_progress_is_shown_at_intervals(tmp_path, capsys):
     Host(never).verify(stored(tmp_path, scope_among(), Reproduction(4, 4)))
     assert capsys.readouterr().err.splitlines()[1:4] == [
-        "10 runs of the script and 12 variations must pass",
-        "that takes about 44 s",
+        "first answer: the script has passed once, which may be luck",
+        "FIXED still needs 9 passing runs of the script and 12 variations, which takes about 42 s",
         "6 of 22 runs have passed; about 32 s left",
     ]
+
+
+class SlowHost(Host):
+    """A run takes a second, and another for each of its faults."""
+
+    seconds = 0
+
+    def now_us(self):
+        return self.seconds * 1_000_000
+
+    def run(self, trials):
+        self.seconds += sum(1 + len(trial.plan) for trial in trials)
+        return super().run(trials)
+
+
+def loses_after_kill(trial, kinds):
+    return [Problem(signature=LOST, message="m", written_ns=0)] * ("kill" in kinds)
+
+
+def with_long_script(root):
+    subject, script = stored(root, scope_among(), kinds=()), planned(["kill", *["pause"] * 39])
+    failure = attempt(script, loses_after_kill)
+    script.save(subject.run.trial)
+    subject.run.verdict.write_bytes(encode_json(failure.summary))
+    subject.run.faults.write_bytes(b"".join(encode_json(event) + b"\n" for event in failure.events))
+    return replace(subject, trial=structs.replace(script, options=NEW_BUILD))
+
+
+@pytest.mark.slow
+def test_a_long_script_is_shrunk_after_the_first_answer_and_needs_as_many_passes(tmp_path, capsys):
+    host, subject = SlowHost(never, old=loses_after_kill), with_long_script(tmp_path)
+    evidence = host.verify(subject)[0].evidence
+    assert (evidence.answer, evidence.before.rate, evidence.passes) == ("fixed", Reproduction(4, 4), 10)
+    assert evidence.variations == evidence.variations_needed and host.seconds < host.runs[True] * 41 / 3
+    notes = capsys.readouterr().err
+    assert notes.index("first answer") < notes.index("shrinking") < notes.index("also fails with 1 fault")
+    assert not load_reproductions(subject.run)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("is_lucky", "old_runs"), [(False, 0), (True, 1)])
+def test_a_long_script_still_fails_whether_or_not_it_was_shrunk(is_lucky, old_runs, tmp_path):
+    host = SlowHost(lambda trial, kinds: [LOST] * (not is_lucky or trial.seed > 0), old=loses_after_kill)
+    (verified,) = host.verify(with_long_script(tmp_path))
+    assert verified.evidence.answer == "still fails" and min(host.runs[False], 1) == old_runs
 
 
 def test_a_failure_that_another_finding_of_its_kind_may_explain_names_that_finding(tmp_path):

@@ -6,7 +6,7 @@ import json as json_library
 import math
 import shlex
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -27,6 +27,7 @@ from seatrial.harness.trial.runners.benches import Benches, Budget
 from seatrial.harness.trial.runners.repeat import Repeats
 from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.runners.shrink_command import keep_run
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.round_trials import similar_rounds
@@ -148,11 +149,12 @@ def _verify(subject: Subject, bench: Bench, progress: VerifyProgress) -> Verific
     for text in filter(None, (subject.fallback, *subject.differences)):
         _note(text)
     old_build = OldBuild(subject, bench, _note)
-    with templates.kept():  # A bundle's program runs in this process.
-        evidence = verify(
-            subject.trial,
+
+    def verified(script: Trial, has_time: Callable[[], bool]) -> Verification:
+        return verify(
+            script,
             old_build.measured_so_far(),
-            replace(bench, has_time=progress.has_time),
+            replace(bench, has_time=has_time),
             counts=subject.scope.counts,
             is_related=subject.scope.is_related,
             is_ambiguous=subject.scope.is_ambiguous,
@@ -162,6 +164,16 @@ def _verify(subject: Subject, bench: Bench, progress: VerifyProgress) -> Verific
             old=old_build,
             on_progress=progress.update,
         )
+
+    def is_shrinking_due() -> bool:
+        return progress.shrinking_s > 0 and old_build.has_long_script
+
+    with templates.kept():  # A bundle's program runs in this process.
+        evidence = verified(subject.trial, lambda: progress.has_time() and not is_shrinking_due())
+        if evidence.failure is None and is_shrinking_due():
+            script = old_build.shrink(progress.time_to_shrink())
+            progress.begin_again()
+            evidence = verified(script, progress.has_time)
     evidence.obstacle = evidence.obstacle or "; ".join(subject.differences)
     return evidence
 

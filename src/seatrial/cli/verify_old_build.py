@@ -1,8 +1,9 @@
-"""Measures how often a finding's script fails with the program that had the finding, if this host still has it."""
+"""Shrinks and measures a finding's script with the program that had the finding, if this host still has it."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import cached_property
 from itertools import count, islice
 from typing import Final, NamedTuple
@@ -20,11 +21,18 @@ from seatrial.harness.trial.runners.exact.replay import bench_of_bundle
 from seatrial.harness.trial.settings.fallback import on_real_processes
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
-from seatrial.harness.trial.shrinking.attempts import Bench
-from seatrial.harness.trial.shrinking.reproduction import Reproduction, store_reproductions, with_unused_seeds
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.harness.trial.shrinking.reproduction import (
+    Reproduction,
+    store_reproductions,
+    with_full_waits,
+    with_unused_seeds,
+)
+from seatrial.harness.trial.shrinking.shrink import cut_at_anomalies, shrink
 from seatrial.harness.trial.shrinking.verifying import variation_of
 
 TRIES: Final = 3  # If so many batches in a row cannot be checked, the old program no longer runs here.
+SHORT_SCRIPT: Final = 3  # faults. A run repeats such a script, so it would cost no less with fewer.
 NO_OLD_PROGRAM: Final = (
     "the old program cannot be measured, because the finding has no copy of it; "
     "leave that program in place, and pass the new one with --system-binary"
@@ -46,9 +54,12 @@ class OldBuild:
         self._trials: Iterator[Trial] | None = None
         self._variation_numbers = count()
         self._can_store = not subject.fallback
+        self._shrunk: Attempt | None = None
 
     def measured_so_far(self) -> Reproduction:
         """Return what is known without a further run. Raises BadTrial."""
+        if self._shrunk is not None:
+            return Reproduction().including(self._shrunk.summary)
         subject = self._subject
         measured = subject.measured
         if subject.fallback:
@@ -57,6 +68,37 @@ class OldBuild:
         if measured.has_unknown_runs and subject.scope.resembles_other_finding and self._script is not None:
             measured = structs.replace(measured, failed=0, runs=0, outcomes=UNSET)
         return measured.including(_with_counts(subject.run))
+
+    @cached_property
+    def has_long_script(self) -> bool:
+        """Whether the script can be shrunk, and has enough to lose. A search measures it only after shrinking it."""
+        subject = self._subject
+        if subject.trial.has_cohort or not subject.measured.is_too_vague:
+            return False
+        failure = self._failure_with(subject.trial)
+        is_long = failure.faults > SHORT_SCRIPT or cut_at_anomalies(failure) is not failure.trial
+        return is_long and subject.scope.signature in failure.signatures and self._script is not None
+
+    def shrink(self, has_time: Callable[[], bool]) -> Trial:
+        """Look for a shorter script, and use it from now on. Return the script for the new build. Raises BadTrial."""
+        assert self._script is not None
+        subject, (trial, bench) = self._subject, self._script
+        failure = self._failure_with(with_full_waits(trial))
+        self._note(f"shrinking the script from {failure.describe_size()} with the old program, to save time")
+        smallest = shrink(failure, subject.scope.signature, replace(bench, has_time=has_time)).attempt
+        if smallest is failure:
+            self._note("no shorter script has failed, so the whole one is used")
+            return subject.trial
+        self._note(f"the old program also fails with {smallest.describe_size()}, so that script is used")
+        self._shrunk, self._script = smallest, _OldScript(smallest.trial, bench)
+        self._can_store = False  # A stored rate is that of the run's own script.
+        before = structs.asdict(failure.trial)
+        changes = {name: value for name, value in structs.asdict(smallest.trial).items() if value != before[name]}
+        return structs.replace(subject.trial, **changes)
+
+    def _failure_with(self, trial: Trial) -> Attempt:
+        run = self._subject.run
+        return Attempt(trial, load_summary(run.verdict), run.load_faults())
 
     def run_script(self, so_far: Reproduction) -> Reproduction:
         """Add a batch of runs to a measurement and store it. Without the program, nothing changes. Raises BadTrial."""

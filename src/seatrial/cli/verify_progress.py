@@ -1,4 +1,4 @@
-"""Tells the user of `seatrial verify` how many runs and how much time a finding needs, and how far it has come."""
+"""Gives the user of `seatrial verify` a first answer, the runs and the time that FIXED needs, and the progress."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ from seatrial.harness.trial.shrinking.verification import Verification
 from seatrial.text.wording import plural
 
 LINE_EVERY_S: Final = 10.0
+SHRINKING_FROM_S: Final = 60.0  # A verification that takes less is not worth shortening.
+SHRINKING_SHARE: Final = 0.25  # of its time, which is the most that a vain attempt adds
 BUDGET_MARGIN: Final = 1.3  # The times of runs vary.
 ASSUMED_PASSES: Final = 2  # A few runs say little, so the share that passes is taken as if so many more had passed.
 
@@ -32,6 +34,7 @@ class VerifyProgress:
         self._note = note
         self._findings = findings
         self._began_s = self._printed_s = self._updated_s = clock.now_us() / 1e6
+        self._earlier_s = 0.0  # spent on an earlier script, and on shrinking it
         self._old_runs_at_start = 0
         self._has_estimated = False
         self._has_warned = False
@@ -40,18 +43,41 @@ class VerifyProgress:
         return self._clock.now_us() / 1e6 < self._began_s + self._budget_s
 
     def update(self, so_far: Verification) -> None:
-        is_start = self.so_far is None
         self.so_far = so_far
         self._updated_s = self._clock.now_us() / 1e6
-        if is_start:
+        if not so_far.runs:
             self._old_runs_at_start = so_far.before.runs
-            self._note(_describe_plan(so_far))
-        elif any(so_far.missing) and (not self._has_estimated or self._updated_s >= self._printed_s + LINE_EVERY_S):
-            self._note(self._describe_progress(so_far) if self._has_estimated else self._describe_estimate(so_far))
-            self._has_estimated = True
+        elif not self._has_estimated:
+            self._has_estimated, self._printed_s = True, self._updated_s
+            self._note(f"first answer: {_describe_first_run(so_far)}")
+            self._note(self._describe_progress(so_far) if so_far.ambiguous else self._describe_needs(so_far))
+        elif any(so_far.missing) and self._updated_s >= self._printed_s + LINE_EVERY_S:
             self._printed_s = self._updated_s
+            self._note(self._describe_progress(so_far))
         if self._has_estimated and any(so_far.missing) and not (self._has_warned or so_far.ambiguous):
             self._warn_of_short_budget(so_far)
+
+    @property
+    def shrinking_s(self) -> float:
+        """The time that a long script may be shrunk for. It is 0 except after the first of many slow runs."""
+        so_far = self.so_far
+        if so_far is None or so_far.runs != 1 or so_far.ambiguous or so_far.obstacle:
+            return 0
+        left_s = self._left_s(so_far)
+        return SHRINKING_SHARE * min(left_s, self._budget_s - self._spent_s) if left_s >= SHRINKING_FROM_S else 0
+
+    def time_to_shrink(self) -> Callable[[], bool]:
+        """Return a function that is true for `shrinking_s` from now on."""
+        end_us = self._clock.now_us() + self.shrinking_s * 1e6
+        return lambda: self._clock.now_us() < end_us
+
+    def begin_again(self) -> None:
+        """Estimate the time anew, because the runs that follow have another script."""
+        now_s = self._clock.now_us() / 1e6
+        self._earlier_s = now_s - self._began_s
+        self._budget_s -= self._earlier_s
+        self._began_s = self._updated_s = now_s
+        self._has_estimated = self._has_warned = False
 
     def _warn_of_short_budget(self, so_far: Verification) -> None:
         if self._spent_s + self._left_s(so_far) > self._budget_s:
@@ -67,7 +93,7 @@ class VerifyProgress:
         """The `--budget` with which a new attempt would reach an answer, or 0 if no run has shown that yet."""
         if self.so_far is None or not self._has_estimated:
             return 0
-        share_s = BUDGET_MARGIN * (self._spent_s + self._left_s(self.so_far))
+        share_s = BUDGET_MARGIN * (self._earlier_s + self._spent_s + self._left_s(self.so_far))
         return share_s * self._findings  # Each finding is sure of only its share.
 
     @property
@@ -80,12 +106,16 @@ class VerifyProgress:
         passed = so_far.passes + so_far.variations
         new_runs = passed + so_far.inconclusive
         runs_per_pass = 1 if so_far.ambiguous else (new_runs + ASSUMED_PASSES) / (passed + ASSUMED_PASSES)
-        batches = math.ceil(new_runs / self._width()) + so_far.before.runs - self._old_runs_at_start
+        batches = 1 + math.ceil((new_runs - 1) / self._width()) + so_far.before.runs - self._old_runs_at_start
         batches_left = math.ceil((missing.scripts + missing.variations) * runs_per_pass / self._width()) + missing.old
         return self._spent_s / max(1, batches) * batches_left
 
-    def _describe_estimate(self, so_far: Verification) -> str:
-        return f"that takes about {duration(self._spent_s + self._left_s(so_far))}"
+    def _describe_needs(self, so_far: Verification) -> str:
+        missing = so_far.missing
+        runs = f"{plural(missing.scripts, 'passing run')} of the script and {plural(missing.variations, 'variation')}"
+        if missing.old:
+            runs = f"about {plural(missing.old, 'run')} that measure the old program, and about {runs}"
+        return f"FIXED still needs {runs}, which takes about {duration(self._left_s(so_far))}"
 
     def _describe_progress(self, so_far: Verification) -> str:
         missing = so_far.missing
@@ -103,12 +133,14 @@ class VerifyProgress:
         return f"{', '.join(parts)}; about {duration(self._left_s(so_far))} left"
 
 
-def _describe_plan(start: Verification) -> str:
-    missing = start.missing
-    runs = f"{plural(missing.scripts, 'run')} of the script and {plural(missing.variations, 'variation')} must pass"
-    if not missing.old:
-        return runs
-    return f"about {plural(missing.old, 'run')} must measure the old program, and about {runs}"
+def _describe_first_run(so_far: Verification) -> str:
+    if so_far.passes:
+        return "the script has passed once, which may be luck"
+    if so_far.met:
+        return f"the script gave only {' and '.join(sorted(so_far.met))}, so that run does not count"
+    if so_far.weak:
+        return f"the script had no anomaly, but tested too little to count: {so_far.weakness}"
+    return f"the script had no anomaly, but no verdict either: {so_far.reason}"
 
 
 def budget_option(seconds: float) -> str:

@@ -10,7 +10,7 @@ from seatrial.checkers.problems import Doubt, DoubtKind, Problem, Signature
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
-from seatrial.harness.trial.shrinking.shrink import shrink
+from seatrial.harness.trial.shrinking.shrink import cut_at_anomalies, shrink
 
 KINDS = ["kill", "pause", "isolate", "cut", "latency", "reset"]
 OTHER = Signature("term-went-back")
@@ -183,3 +183,10 @@ def test_an_outage_that_was_cut_short_is_no_smaller_failure(stop, faults):
 
     failure = attempt(planned(["kill", "pause"]), lambda trial, kinds: [stall])
     assert shrink(failure, stall, Bench(run=lambda trials: [*map(stopped, trials)])).attempt.faults == faults
+
+
+@pytest.mark.parametrize(("anomaly", "faults"), [("nonlinearizable", 2), ("lost-write", 4)])
+def test_a_script_is_cut_at_its_anomaly_unless_a_later_fault_may_have_caused_it(anomaly, faults):
+    problem = Problem(signature=Signature(anomaly), message="m", time_ns=5 * 10**9)
+    run = attempt(planned(["kill", "pause", "isolate", "kill"]), lambda trial, kinds: [problem])
+    assert len(cut_at_anomalies(run).plan) == faults

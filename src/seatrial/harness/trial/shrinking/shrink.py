@@ -176,6 +176,14 @@ class _Progress:
         return sorted({*seen_ns, *(self.of_best.ends_to_try() if is_undated else ())})
 
 
+def cut_at_anomalies(run: Attempt) -> Trial:
+    """Return the run's trial without the faults that began after its last anomaly, or that never began."""
+    if run.trial.has_cohort or not (run.trial.plan and run.events):  # Sequences refer to the episodes by number.
+        return run.trial
+    cut = _cut_at(run, max((problem.seen_ns or END_OF_RUN_NS for problem in run.problems), default=END_OF_RUN_NS))
+    return run.trial if FaultPlan.from_data(cut.plan) == FaultPlan.from_data(run.trial.plan) else cut
+
+
 def _cut_at(run: Attempt, time_ns: int) -> Trial:
     """Return the run's trial without what followed a time. Until then, it has the same execution."""
     faults = FaultPlan.from_data(run.trial.plan).faults

@@ -83,6 +83,7 @@ class Verification:
             `varied_before` has those on the old build.
         repeats: The number of times that each run executes the script.
         planned: The number of the script's faults of each kind, apart from those of storms.
+        runs: The runs of the new build so far.
         passes: The runs of the script that have passed.
         diverted: The runs that met another finding, by whether they were variations. `met` counts them by its name.
         undecided: The runs without a problem or a verdict. `reason` is that of the last.
@@ -111,6 +112,7 @@ class Verification:
     varied_before: Reproduction = UNMEASURED
     repeats: int = 1
     planned: Mapping[str, int] = field(default_factory=dict)
+    runs: int = 0
     passes: int = 0
     variations: int = 0
     diverted: Counter[bool] = field(default_factory=Counter)
@@ -202,6 +204,7 @@ class Verification:
     def add(self, attempt: Attempt, form: Form) -> None:
         """Count a run that had no problem that counts. A variation has another load, so its counts may be lower."""
         run = attempt.summary
+        self.runs += 1
         if form is Form.SCRIPT:
             self.now = self.now.with_run(attempt, lambda _: False)
         elif form is Form.VARIED:

@@ -106,7 +106,8 @@ def verifying(
     runs = _runs(trial, evidence, draw, limits.width)
     while any(missing := evidence.missing) and limits.has_time():
         # The new build goes first, so that one which still fails needs no run of the old one.
-        batch = list(islice(runs, min(limits.width(), missing.scripts + missing.variations)))
+        width = limits.width() if evidence.runs else 1  # The first answer must not wait for a longer run.
+        batch = list(islice(runs, min(width, missing.scripts + missing.variations)))
         attempts = (yield [run.trial for run in batch]) if batch else []
         for attempt, (_, form) in zip(attempts, batch, strict=True):
             if not form.is_variation:
@@ -122,9 +123,10 @@ def verifying(
             evidence.add(_as_in_a_search(attempt) if form is Form.DRAWN else attempt, form)
         if evidence.is_hopeless:
             return evidence
+        on_progress(evidence)
         if old and evidence.missing.old and limits.has_time():
             _run_old(old, evidence)
-        on_progress(evidence)
+            on_progress(evidence)
     evidence.has_time = not any(missing)
     return evidence
 
@@ -225,7 +227,6 @@ def _runs(
     yield _Run(trial, Form.STORED)
     scripts = (_Run(one, Form.SCRIPT) for one in with_new_seeds(trial, evidence.before))
     variations = _variations(trial, evidence, draw)
-    yield from islice(scripts, min(width() - 1, evidence.missing.scripts))
     while True:
         yield from islice(variations, min(width(), evidence.missing.variations))
         yield from islice(scripts, min(width(), evidence.missing.scripts))

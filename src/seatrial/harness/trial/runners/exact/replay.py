@@ -120,7 +120,7 @@ def bench_of_bundle(run: RunDirectory) -> Bench | None:
             try:
                 exact = ExactRun(prepared, RunDirectory(Path(directory)), _Silent(sys.stderr, quiet=True))
                 exact.use_programs_of(bundle, recorded)
-                return Attempt(trial, RunSummary.of(exact.conclude(exact.execute())))
+                return Attempt(trial, RunSummary.of(exact.conclude(exact.execute())), exact.run.load_faults())
             except (CouldNotRun, CannotRunHere) as error:
                 return Attempt(trial, RunSummary.not_run(str(error)))
 

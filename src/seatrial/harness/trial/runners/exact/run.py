@@ -77,6 +77,7 @@ RESTLESS_CALLS_PER_S: Final = 5_000  # the calls that the engine makes in a CPU 
 LAG_S_MAX: Final = 6  # The engine does not suit a system whose run falls this far behind its virtual time.
 OUTPUT_LINES_KEPT: Final = 10
 PLAN_FIELDS: Final = ("seed", "plan", "faults", "generated", "duration_s", "rate")
+LOAD_FIELDS: Final = ("workloads", "load_shape", "is_searched")  # The shrinker changes these too.
 POSTPONED: Final = "postponed"  # This directory of a run holds the next two files until the run is completed.
 USED_FILES: Final = "used-files.json"
 CAPTURE: Final = "capture"
@@ -145,6 +146,7 @@ class ExactRun:
         """Run this trial with the programs of another execution, whose trial had the same system."""
         order = decode_json(recorded.launch.order, dict)  # The bundle's harness rejects fields that it does not know.
         order["trial"] |= {name: getattr(self.trial, name) for name in PLAN_FIELDS}
+        order["trial"] |= {name: getattr(self.trial, name) for name in LOAD_FIELDS if name in order["trial"]}
         if self.trial.outage_wait_s is None:
             order["trial"].pop("outage_wait_s", None)
         launch = msgspec.structs.replace(recorded.launch, order=encode_json(order).decode())
