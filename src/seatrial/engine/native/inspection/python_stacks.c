@@ -1,4 +1,4 @@
-/* Reads the Python frames of a thread from the memory of CPython 3.11 to 3.14. Any other build has none. */
+/* Reads the Python frames of a thread from the memory of CPython 3.11 to 3.15. Any other version has none. */
 #include "inspection/inspection.h"
 #include "sandbox/sandbox.h"
 
@@ -10,27 +10,37 @@
 #define LINE_TABLE_BYTES_MAX (1 << 20)
 #define REFERENCE_TAGS 3ul
 
-/* The offsets of the fields that are needed, which differ between versions. */
+/* The offsets of the fields that are needed, which differ between versions and builds. */
 typedef struct {
-    int minor;
-    u64 main_interpreter, first_thread; /* in _PyRuntimeState and PyInterpreterState */
-    u64 thread_id, c_frame;             /* in PyThreadState. `c_frame` is 0 if that holds the current frame itself. */
-    u64 current_frame;
-    u64 code, previous;             /* in _PyInterpreterFrame */
-    u64 first_line, instructions;   /* in PyCodeObject */
-    u64 ascii_text, non_ascii_text; /* in a string */
+    u64 first_interpreter;              /* in _PyRuntimeState */
+    u64 next_interpreter, first_thread; /* in PyInterpreterState */
+    u64 next_thread, thread_id;         /* in PyThreadState */
+    u64 c_frame, current_frame;         /* `c_frame` is 0 if the thread's state holds the current frame itself. */
+    u64 code, previous, instruction;    /* in _PyInterpreterFrame */
+    u64 file_name, qualified_name, line_table, first_line, instructions; /* in PyCodeObject */
+    u64 object_type, bytes_size, bytes_content;
+    u64 text_length, text_state, ascii_text, non_ascii_text; /* in a string */
+    u64 width_shift;        /* That of the width of a character, in a string's state. */
+    u64 copy_index, copies; /* In a frame and in its code, if each thread has a copy of the instructions. */
 } Layout;
 
-static const Layout layouts[] = {
-    {11, 48, 16, 160, 56, 8, 32, 48, 72, 184, 48, 72},
-    {12, 48, 72, 144, 56, 0, 0, 8, 68, 192, 40, 56},
-    {13, 640, 7344, 160, 0, 72, 0, 8, 68, 200, 40, 56},
-    {14, 816, 7344, 160, 0, 72, 0, 8, 68, 208, 40, 56},
-};
+static const Layout layout_of_3_11 = {48, 0,   16, 8,  160, 56, 8,  32, 48, 56, 112, 128, 136,
+                                      72, 184, 8,  16, 32,  16, 32, 48, 72, 2,  0,   0};
+static const Layout layout_of_3_12 = {48, 0,   72, 8,  144, 56, 0,  0,  8,  56, 112, 128, 136,
+                                      68, 192, 8,  16, 32,  16, 32, 40, 56, 2,  0,   0};
 
-/* These offsets are the same in all of them. */
-enum { NEXT_THREAD = 8, INSTRUCTION = 56, FILE_NAME = 112, QUALIFIED_NAME = 128, LINE_TABLE = 136 };
-enum { OBJECT_TYPE = 8, OBJECT_LENGTH = 16, TEXT_STATE = 32, BYTES_CONTENT = 32 };
+/* Later versions publish their offsets in _Py_DebugOffsets, at the start of _PyRuntime. That has a group of words for
+ * each structure, which grows at its end. These are the positions of the groups, and of one word that has moved. */
+typedef struct {
+    u64 minor, thread, thread_id, frame, code, object, bytes, text;
+} Groups;
+
+static const Groups published[] = {
+    {13, 19, 25, 28, 34, 44, 64, 67},
+    {14, 22, 28, 31, 39, 50, 74, 77},
+    {15, 22, 31, 39, 47, 58, 86, 89},
+};
+enum { IS_FREE_THREADED = 2, RUNTIME_GROUP = 3, INTERPRETER_GROUP = 6, PUBLISHED_WORDS = 96 };
 
 /* The kinds of entry in a table of lines. Those up to the first have the previous entry's line. */
 enum { SAME_LINE = 10, NO_COLUMNS = 13, LONG_FORM = 14, NO_LOCATION = 15 };
@@ -38,7 +48,7 @@ enum { SAME_LINE = 10, NO_COLUMNS = 13, LONG_FORM = 14, NO_LOCATION = 15 };
 /* The addresses of some variables of an interpreter. */
 typedef struct Python {
     u64 runtime, runtime_size, version, code_type;
-    const Layout *layout; /* NULL if the version is not known. */
+    Layout layout; /* It is all zero if the version is not known. */
 } Python;
 
 static u64 word_at(const Thread *t, u64 address) {
@@ -84,6 +94,46 @@ static void find_symbols(Python *python, const Mapping *mapping) {
     close(file);
 }
 
+static Layout published_layout(const u64 *words, const Groups *at) {
+    bool has_copies = words[IS_FREE_THREADED] && at->minor >= 14;
+    return (Layout){
+        .first_interpreter = words[RUNTIME_GROUP + 2],
+        .next_interpreter = words[INTERPRETER_GROUP + 2],
+        .first_thread = words[INTERPRETER_GROUP + 3],
+        .next_thread = words[at->thread + 2],
+        .current_frame = words[at->thread + 4],
+        .thread_id = words[at->thread_id],
+        .previous = words[at->frame + 1],
+        .code = words[at->frame + 2],
+        .instruction = words[at->frame + 3],
+        .file_name = words[at->code + 1],
+        .qualified_name = words[at->code + 3],
+        .line_table = words[at->code + 4],
+        .first_line = words[at->code + 5],
+        .instructions = words[at->code + 9],
+        .object_type = words[at->object + 1],
+        .bytes_size = words[at->bytes + 1],
+        .bytes_content = words[at->bytes + 2],
+        .text_state = words[at->text + 1],
+        .text_length = words[at->text + 2],
+        .ascii_text = words[at->text + 3],
+        .non_ascii_text = words[at->text + 3] + 2 * sizeof(u64),
+        .width_shift = has_copies ? 8 : 2,
+        .copy_index = has_copies ? words[at->frame + 7] : 0,
+        .copies = has_copies ? words[at->code + 10] : 0,
+    };
+}
+
+static Layout find_layout(const Thread *t, const Python *python) {
+    u64 minor = word_at(t, python->version) >> 16 & 0xff, words[PUBLISHED_WORDS];
+    if (minor == 11) return layout_of_3_11;
+    if (minor == 12) return layout_of_3_12;
+    for (const Groups *groups = published; groups < published + LENGTH(published); groups++)
+        if (groups->minor == minor && peek(t, python->runtime, words, sizeof words))
+            return published_layout(words, groups);
+    return (Layout){0};
+}
+
 /* Return NULL if the interpreter has not been loaded yet. */
 static const Python *find_python(const Thread *t) {
     Python found = {0};
@@ -92,9 +142,7 @@ static const Python *find_python(const Thread *t) {
         if (!each.offset && *each.name == '/' && strstr(strrchr(each.name, '/'), "python")) find_symbols(&found, &each);
     fclose(maps);
     if (!found.runtime) return NULL;
-    u64 major_and_minor = word_at(t, found.version) >> 16;
-    for (size_t i = 0; i < LENGTH(layouts); i++)
-        if (major_and_minor == (u64)(3 << 8 | layouts[i].minor)) found.layout = &layouts[i];
+    found.layout = find_layout(t, &found);
     return memcpy(allocate(sizeof found), &found, sizeof found);
 }
 
@@ -111,15 +159,17 @@ bool is_in_python_runtime(const Thread *t, u64 address) {
 }
 
 static u64 innermost_python_frame(const Thread *t, const Python *python) {
-    const Layout *layout = python->layout;
-    u64 interpreter = word_at(t, python->runtime + layout->main_interpreter);
+    const Layout *layout = &python->layout;
+    u64 interpreter = word_at(t, python->runtime + layout->first_interpreter);
+    for (int count = 0; count < THREADS_MAX && word_at(t, interpreter + layout->next_interpreter); count++)
+        interpreter = word_at(t, interpreter + layout->next_interpreter); /* The main one is last. */
     u64 state = word_at(t, interpreter + layout->first_thread);
     u64 frame = 0;
     /* A new thread's state has the ID of its creator until it starts, so the first one with a frame counts. */
     for (int count = 0; state && !frame && count < THREADS_MAX; count++) {
         u64 holder = layout->c_frame ? word_at(t, state + layout->c_frame) : state;
         if (word_at(t, state + layout->thread_id) == (u64)t->tid) frame = word_at(t, holder + layout->current_frame);
-        state = word_at(t, state + NEXT_THREAD);
+        state = word_at(t, state + layout->next_thread);
     }
     return frame;
 }
@@ -127,8 +177,9 @@ static u64 innermost_python_frame(const Thread *t, const Python *python) {
 /* Write a string as its code points in hexadecimal, with a dot after each. */
 static void format_text(const Thread *t, const Layout *layout, u64 string, char *text) {
     unsigned char characters[4 * TEXT_CHARACTERS_MAX];
-    u64 state = word_at(t, string + TEXT_STATE), length = MIN(word_at(t, string + OBJECT_LENGTH), TEXT_CHARACTERS_MAX);
-    u64 width = state >> 2 & 7, is_ascii = state >> 6 & 1;
+    u64 state = word_at(t, string + layout->text_state) >> layout->width_shift;
+    u64 length = MIN(word_at(t, string + layout->text_length), TEXT_CHARACTERS_MAX);
+    u64 width = state & 7, is_ascii = state >> 4 & 1;
     u64 start = string + (is_ascii ? layout->ascii_text : layout->non_ascii_text);
     strcpy(text, ".");
     if (width > 4 || !peek(t, start, characters, length * width)) return;
@@ -150,11 +201,11 @@ static long signed_varint(const unsigned char *at) {
 
 /* Return the line of the instruction with an index, or 0. Only the first byte of an entry has its highest bit set. */
 static long line_of(const Thread *t, const Layout *layout, u64 code, long index) {
-    u64 table = word_at(t, code + LINE_TABLE), size = word_at(t, table + OBJECT_LENGTH);
+    u64 table = word_at(t, code + layout->line_table), size = word_at(t, table + layout->bytes_size);
     if (size > LINE_TABLE_BYTES_MAX) return 0;
     unsigned char *entries = allocate(size + 1);
     long line = (int)word_at(t, code + layout->first_line);
-    if (!peek(t, table + BYTES_CONTENT, entries, size)) line = size = 0;
+    if (!peek(t, table + layout->bytes_content, entries, size)) line = size = 0;
     for (u64 at = 0; at < size && index >= 0; at++) {
         if (!(entries[at] & 0x80)) continue;
         int kind = entries[at] >> 3 & 15;
@@ -166,24 +217,33 @@ static long line_of(const Thread *t, const Layout *layout, u64 code, long index)
     return line;
 }
 
+/* Return the address of the first of the instructions that a frame executes. An array of copies begins with its size.
+ */
+static u64 instructions_of(const Thread *t, const Layout *layout, u64 frame, u64 code) {
+    if (!layout->copies) return code + layout->instructions;
+    uint32_t index = word_at(t, frame + layout->copy_index);
+    return word_at(t, word_at(t, code + layout->copies) + (1 + index) * sizeof(u64));
+}
+
 static void report_frame(const Thread *t, const Python *python, u64 frame) {
     static char function[9 * TEXT_CHARACTERS_MAX + 1], file[sizeof function];
-    const Layout *layout = python->layout;
+    const Layout *layout = &python->layout;
     u64 code = word_at(t, frame + layout->code) & ~REFERENCE_TAGS;
-    if (word_at(t, code + OBJECT_TYPE) != python->code_type) return; /* The interpreter has frames of its own. */
-    long index = (long)(word_at(t, frame + INSTRUCTION) - code - layout->instructions) / 2;
-    format_text(t, layout, word_at(t, code + QUALIFIED_NAME), function);
-    format_text(t, layout, word_at(t, code + FILE_NAME), file);
+    if (word_at(t, code + layout->object_type) != python->code_type)
+        return; /* The interpreter has frames of its own. */
+    long index = (long)(word_at(t, frame + layout->instruction) - instructions_of(t, layout, frame, code)) / 2;
+    format_text(t, layout, word_at(t, code + layout->qualified_name), function);
+    format_text(t, layout, word_at(t, code + layout->file_name), file);
     report("python_frame %ld %s %s", line_of(t, layout, code, index), function, file);
 }
 
 /* Report the frames of the thread whose stack has just been reported, the innermost first. */
 void report_python_frames(const Thread *t) {
     const Python *python = python_of(t);
-    if (!python || !python->layout) return;
+    if (!python || !python->layout.first_interpreter) return;
     u64 frame = innermost_python_frame(t, python);
     for (int depth = 0; frame && depth < FRAMES_MAX; depth++) {
         report_frame(t, python, frame);
-        frame = word_at(t, frame + python->layout->previous);
+        frame = word_at(t, frame + python->layout.previous);
     }
 }

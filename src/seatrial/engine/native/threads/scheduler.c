@@ -28,6 +28,7 @@
 #define SHORT_TURN_RARITY 8
 #define STALL_RARITY_AT_CALLS 100
 #define EMPTY_POLLS_FREE 4
+#define PYTHON_YIELDS_FREE 41 /* A free-threaded build yields 40 times before it waits for a lock. */
 #define YIELD_NS_MAX MILLISECOND
 #define WAKE_NS_MAX (400 * MICROSECOND)
 #define COMMAND_WAKE_NS_MAX (100 * MICROSECOND) /* The timeouts of tests are shorter than those of servers. */
@@ -92,7 +93,7 @@ long call_sched_yield(Thread *t) {
     t->call.on_signal = WAITS;
     t->call.deadline = NOW + MIN(t->yields * MICROSECOND, YIELD_NS_MAX);
     t->yields++;
-    return t->yields > 1 ? BLOCK : 0;
+    return t->yields > (t->process->is_python ? PYTHON_YIELDS_FREE : 1) ? BLOCK : 0;
 }
 
 static bool is_poll(long number) {

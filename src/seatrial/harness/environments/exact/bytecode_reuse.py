@@ -17,8 +17,8 @@ def install() -> None:
     """Make this process compile only the modules that have no current file in `__pycache__`."""
     compile_source = SourceFileLoader.source_to_code
 
-    def source_to_code(loader: Any, data: bytes, path: str, **options: Any) -> CodeType:
-        return compiled_code(Path(path)) or compile_source(loader, data, path, **options)
+    def source_to_code(loader: Any, data: bytes, path: str, *more: Any, **options: Any) -> CodeType:
+        return compiled_code(Path(path)) or compile_source(loader, data, path, *more, **options)
 
     SourceFileLoader.source_to_code = source_to_code  # type: ignore[method-assign,assignment]
 
