@@ -20,6 +20,7 @@ from seatrial.harness.trial.judge.verdict import fault_counts
 from seatrial.history import Json
 from seatrial.inputs.system_names import shown_name
 from seatrial.pytest_plugin.unawaited import NeverAwaited
+from seatrial.scenario.checking import unknown
 from seatrial.scenario.final_check import advice_on
 from seatrial.scenario.reports import describe_system, write_run
 from seatrial.text.screen import COLUMNS, ROWS, clipped, rows_of
@@ -118,7 +119,7 @@ def _verdict_of_test(failure: str, error: BaseException | None, directory: Path)
     if not failure:
         return Verdict(checker="test", validity=Validity.VALID)
     if (reason := _why_unknown(error, directory)) is not None:
-        return Verdict(checker="test", validity=Validity.UNKNOWN, reason=reason)
+        return unknown(reason)
     said = [line[2:].strip() for line in failure.splitlines() if line.startswith("E ")] or failure.strip().splitlines()
     if isinstance(error, CheckFailed):  # start the report with the finding instead of the exception's name
         invalid = [one for one in error.verdicts if one.validity is Validity.INVALID]

@@ -41,6 +41,11 @@ CHECKERS: Mapping[str, Callable[[], Checker]] = {
 }
 
 
+def unknown(reason: str) -> Verdict:
+    """Return the verdict on a test that could not be checked for this reason."""
+    return Verdict(checker="test", validity=Validity.UNKNOWN, reason=reason)
+
+
 def by_name(name: Any, driver: Driver) -> Checker:
     """Return the checker for `name`, which is a built-in checker's name, a `file.py:Name` reference or a function.
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import math
 import os
-import stat
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -16,10 +15,9 @@ from typing import Final, NamedTuple, cast
 from seatrial.checkers.access import access_of
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.environments.local.cluster import ProcessCluster
-from seatrial.harness.environments.local.diagnosis import HOLDS_NO_DATA
 from seatrial.harness.environments.local.linux.disk_faults import mapped_files
+from seatrial.harness.environments.local.open_files import OutOfReach, files_out_of_reach, must_keep_data_in_reach
 from seatrial.harness.environments.local.process_tree import family
-from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.scripted.run_records import Records
 from seatrial.history import OpType
 
@@ -32,6 +30,7 @@ class Reach:
 
     misses_writes: bool  # whether the nodes seem to keep data that must survive outside their data directories
     other_files: list[str]  # those that they write outside these directories, or through a mapping
+    not_checked: str = ""  # a sentence on why there may be further such files
 
     def describe_obstacle(self) -> str:
         instead = f" (they write to {self._names()})" if self.other_files else ""
@@ -67,7 +66,7 @@ class DataReach:
 
     Attributes:
         obstacles: The reasons why power failures could not reach the data.
-        notices: The other files that they could not reach.
+        notices: The other files that they could not reach, and the reasons why that could not be checked.
     """
 
     def __init__(self, cluster: Cluster, records: Records) -> None:
@@ -105,17 +104,20 @@ class DataReach:
             self.obstacles.append(reach.describe_obstacle())
         elif reach.other_files:
             self.notices.append(reach.describe_other_files())
+        if reach.not_checked:
+            self.notices.append(reach.not_checked)
 
     async def examine(self) -> Reach:
         has_acknowledged = bool(self._baselines) and self._has_acknowledged_writes()
         await self._compare_with_baselines()
         is_unchanged = any(map(self._has_baseline, self._baselines))
-        mapped, outside = await asyncio.to_thread(self._other_files) if self._started_at < math.inf else ([], [])
-        has_data_outside = not all(map(HOLDS_NO_DATA.search, outside))
-        writes_only_elsewhere = is_unchanged and (has_acknowledged or bool(outside))
-        cluster = self._cluster
-        must_survive = not cluster.companions and PowerFailure.name in cluster.driver.survives_on_all_nodes
-        return Reach(must_survive and (has_data_outside or writes_only_elsewhere), [*outside, *mapped])
+        is_watching = self._started_at < math.inf
+        mapped, outside = await asyncio.to_thread(self._other_files) if is_watching else ([], OutOfReach())
+        other_files = [*outside.files, *mapped]
+        if not must_keep_data_in_reach(self._cluster):
+            return Reach(misses_writes=False, other_files=other_files)
+        writes_only_elsewhere = is_unchanged and (has_acknowledged or bool(outside.files))
+        return Reach(bool(outside.data_files) or writes_only_elsewhere, other_files, outside.not_checked)
 
     def _has_baseline(self, node: int) -> bool:
         return self._baselines[node].incarnation == self._cluster.node_state(node).incarnation
@@ -147,22 +149,14 @@ class DataReach:
         except PermissionError:  # The files of a container may belong to another user.
             return None
 
-    def _other_files(self) -> tuple[list[str], list[str]]:
+    def _other_files(self) -> tuple[list[str], OutOfReach]:
         """Return the files that the nodes map for writing, and those that they write outside their directories."""
         inner = self._inner
-        if inner.driver.container or inner.driver.named_nodes:  # Their paths are not those of this host.
-            return [], []
-        of_harness = [path for node in inner.all_nodes for path in inner.log_files(node)]
-        of_harness += [*self._own_files, *inner.assertion_files]
         mapped: set[str] = set()
-        outside: set[str] = set()
-        for node in inner.running():
+        for node in [] if inner.driver.container or inner.driver.named_nodes else inner.running():
             processes, directory = family(inner.node_state(node).pid), inner.data_directory(node).resolve()
             mapped.update(str(directory / name) for name in mapped_files(processes, directory))
-            for pid in processes:
-                written = _open_files_written_since(pid, self._started_at)
-                outside.update(path for path in written if not Path(path).is_relative_to(directory))
-        return sorted(mapped), sorted(outside - {str(path.resolve()) for path in of_harness})
+        return sorted(mapped), files_out_of_reach(inner, since=self._started_at, ignored=self._own_files)
 
 
 def _versions_below(directory: Path) -> Iterator[tuple[str, tuple[int, int]]]:
@@ -175,14 +169,3 @@ def _versions_below(directory: Path) -> Iterator[tuple[str, tuple[int, int]]]:
             with suppress(FileNotFoundError):
                 status = entry.stat(follow_symlinks=False)
                 yield entry.path, (status.st_size, status.st_ctime_ns)
-
-
-def _open_files_written_since(pid: int, since: float) -> Iterator[str]:
-    """Yield the regular files that a process has open for writing, and that have changed since a wall-clock time."""
-    with suppress(FileNotFoundError, ProcessLookupError, PermissionError):  # It has exited, or hides its files.
-        for link in Path(f"/proc/{pid}/fd").iterdir():
-            with suppress(FileNotFoundError):  # It has just closed the file.
-                is_writable = link.lstat().st_mode & stat.S_IWUSR
-                status = link.stat()
-                if is_writable and stat.S_ISREG(status.st_mode) and status.st_nlink and status.st_mtime >= since:
-                    yield str(link.readlink())

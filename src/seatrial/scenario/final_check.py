@@ -16,6 +16,7 @@ from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.harness.trial.judge.checking import verdict_of_exits
 from seatrial.harness.trial.live.convergence import converged
 from seatrial.inputs import plugins
+from seatrial.scenario.checking import unknown
 from seatrial.scenario.cluster import DIGEST_TIMEOUT_S, ScenarioCluster
 from seatrial.scenario.fault_obstacles import obstacles_of
 from seatrial.scenario.key_checks import read_keys_back, verdicts_of_keys
@@ -28,10 +29,6 @@ from seatrial.scenario.traffic import Traffic
 STEP_TIMEOUT_S: Final = 30.0
 STEPS_MAX: Final = 10  # Callers limit the whole check to this many steps.
 OWN_CLIENT: Final = "If the test also changes this key with its own client, declare the key as unchecked."
-
-
-def unknown(reason: str) -> Verdict:
-    return Verdict(checker="test", validity=Validity.UNKNOWN, reason=reason)
 
 
 async def final_verdicts(cluster: ScenarioCluster, timeout_s: float, *, has_failed: bool = False) -> list[Verdict]:

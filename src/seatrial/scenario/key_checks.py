@@ -17,7 +17,7 @@ from seatrial.checkers.durability import QUIET_NS_MIN
 from seatrial.checkers.weak_registers import Convergence
 from seatrial.history import History, Op, OpType
 from seatrial.lifetimes.cancellation import finish_all
-from seatrial.scenario.checking import judge
+from seatrial.scenario.checking import judge, unknown
 from seatrial.scenario.cluster import ScenarioCluster
 
 FINAL_READERS: Final = 8
@@ -84,7 +84,7 @@ def verdicts_of_keys(cluster: ScenarioCluster) -> list[Verdict]:
                 f"the key {key} could not be read after a fault ({error}), and a write has then replaced its value; "
                 "if that is intended, declare the key as unchecked"
             )
-            verdicts.append(Verdict(checker="test", validity=Validity.UNKNOWN, reason=reason))
+            verdicts.append(unknown(reason))
     return verdicts
 
 

@@ -25,8 +25,9 @@ from seatrial.history import Json
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.scenario import ScenarioCluster
+from seatrial.scenario.checking import unknown
 from seatrial.scenario.control.active_faults import ActiveFault, Remarks
-from seatrial.scenario.final_check import judge_traffic, unhealed_faults, unknown
+from seatrial.scenario.final_check import judge_traffic, unhealed_faults
 from seatrial.scenario.messages import unmatched_filters
 from seatrial.scenario.reports import write_run
 from seatrial.scenario.traffic import Traffic

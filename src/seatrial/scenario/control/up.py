@@ -57,11 +57,12 @@ from seatrial.history import Json
 from seatrial.inputs import plugins
 from seatrial.lifetimes import cancellation
 from seatrial.scenario import ScenarioCluster, local
+from seatrial.scenario.checking import unknown
 from seatrial.scenario.control.api import API_VERSION, ControlApi, VerifyRequest, describe, ports_of
 from seatrial.scenario.control.planned_faults import PlannedFaults
 from seatrial.scenario.control.traits import traits_of
 from seatrial.scenario.control.verification import new_run_path
-from seatrial.scenario.final_check import recorded_verdicts, unknown
+from seatrial.scenario.final_check import recorded_verdicts
 from seatrial.scenario.reports import describe_system
 from seatrial.scenario.tracking import is_tracked
 from seatrial.text.terminal import printable, printable_line

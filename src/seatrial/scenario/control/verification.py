@@ -17,9 +17,10 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.history import Json
 from seatrial.scenario import ScenarioCluster
+from seatrial.scenario.checking import unknown
 from seatrial.scenario.control.active_faults import ActiveFaults
 from seatrial.scenario.control.traffics import Traffics
-from seatrial.scenario.final_check import advice_on, final_verdicts, notices_of, unknown, warnings_of_tracking
+from seatrial.scenario.final_check import advice_on, final_verdicts, notices_of, warnings_of_tracking
 from seatrial.scenario.key_checks import warnings_of_keys
 from seatrial.scenario.reports import set_aside, write_run
 from seatrial.text.terminal import printable

@@ -127,6 +127,11 @@ def test_a_power_failure_that_missed_a_file_is_no_pass(files, subjects):
     assert [doubt.subject for doubt in result.doubts] == subjects
 
 
+def test_a_run_says_that_it_could_not_look_for_the_files_that_a_power_failure_misses():
+    result = judge(RunRecord(EVIDENCE, [], Observations(claims=Claims(unchecked_files="not tested: files"))), Checks())
+    assert "not tested: files" in [omission.text for omission in result.not_tested]
+
+
 def faults(*spans):
     for number, (kind, begin_s, end_s) in enumerate(spans):
         for step, time_s in ("inject", begin_s), ("heal", end_s):

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -18,18 +17,14 @@ from seatrial.harness.cluster.node import Node
 from seatrial.harness.environments.local.bypass import ANY_HOST, listeners_of
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.linux import disk_faults
+from seatrial.harness.environments.local.open_files import HOLDS_NO_DATA, open_for_writing
 from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.environments.local.shared_files import shared_paths
-from seatrial.harness.environments.local.subreaper import list_proc
 from seatrial.inputs.plugins import file_of
 
 CAUSES_MAX: Final = 3
 USE_NETNS: Final = 'set env = "netns"'
 ADDRESS_IN_USE: Final = re.compile(r"address (already )?in use|EADDRINUSE", re.IGNORECASE)
-# Files with these names hold no state that a fault could damage.
-HOLDS_NO_DATA: Final = re.compile(
-    r"^/(dev|proc|sys|memfd:)|/hsperfdata_|\.(log|pid|out)(\.\d+)?$|/logs?/| \(deleted\)$"
-)
 
 
 class Weight(IntEnum):
@@ -105,7 +100,7 @@ def file_findings(cluster: ProcessCluster) -> list[Mismatch]:
         expected = (node.directory, cluster.run.command_line(node.id), home / "assertions")
         outside = sorted(
             str(path)
-            for path in {*created, *_written(pids)}
+            for path in {*created, *(file.path for file in open_for_writing(pids).files)}
             if not any(map(path.is_relative_to, expected)) and not HOLDS_NO_DATA.search(str(path))
         )
         if outside:
@@ -113,20 +108,6 @@ def file_findings(cluster: ProcessCluster) -> list[Mismatch]:
             fix = "disk faults, power failures and wipes reach only {data_dir}, so make it store its data there"
             return [Mismatch(f"node {node.id} writes {listed} outside its data directory; {fix}", is_error=True)]
     return []
-
-
-def data_out_of_reach(cluster: ProcessCluster) -> list[str]:
-    """Return the files outside their data directories that the nodes have open for writing, and that may hold data."""
-    if cluster.driver.container or cluster.driver.named_nodes:  # Their paths are not those of this host.
-        return []
-    found = set()
-    for node, pids in _processes(cluster):
-        expected = [path.resolve() for path in (node.directory, *cluster.assertion_files)]
-        for path in _written(pids):
-            with suppress(FileNotFoundError):
-                if not (any(map(path.is_relative_to, expected)) or HOLDS_NO_DATA.search(str(path))):
-                    found |= {str(path)} if path.stat().st_size else set()
-    return sorted(found)
 
 
 def sharing_findings(cluster: ProcessCluster) -> list[Mismatch]:
@@ -153,16 +134,6 @@ def fault_limits(cluster: ProcessCluster) -> Iterator[str]:
         if mapped := disk_faults.mapped_files(pids, node.directory):
             yield f"power-failure does not lose what node {node.id} stores in its mapping of {', '.join(mapped[:3])}"
             return
-
-
-def _written(pids: Sequence[int]) -> Iterator[Path]:
-    for pid in pids:
-        with suppress(OSError):  # The process has exited, or is hidden, which `port_findings` reports.
-            for descriptor in list_proc(f"{pid}/fd"):
-                link = Path(f"/proc/{pid}/fd/{descriptor}")
-                with suppress(FileNotFoundError):
-                    if link.lstat().st_mode & 0o200 and link.is_file():
-                        yield link.readlink()
 
 
 def check_health_port(cluster: ProcessCluster) -> None:

@@ -68,6 +68,7 @@ class Claims:
         stores: The key prefix of each workload whose checker passes if all reads are empty, by the workload's name.
         bypasses: The traffic between nodes that was seen outside the proxies.
         unreached_files: The files that the nodes write, but that a power failure of the run could not reach.
+        unchecked_files: A sentence on why the run could not look for all such files, or "".
         unserved: A workload whose writes succeeded while all nodes were paused, if there is one.
         pauses: The pauses with which those two were observed. Only the report reads them.
         omitted: The obligations of a generated plan that the run did not meet.
@@ -87,6 +88,7 @@ class Claims:
     stores: Mapping[str, str] = field(default_factory=dict)
     bypasses: Sequence[str] = ()
     unreached_files: Sequence[str] = ()
+    unchecked_files: str = ""
     unserved: str = ""
     pauses: Sequence[ProbePause] = ()
     omitted: Sequence[str] = ()
@@ -378,6 +380,8 @@ def _omissions(claims: Claims, evidence: Evidence) -> Iterator[Omission]:
     if audit and (count := audit.stats.get(UNCHECKED_WRITES)):
         text = f"not tested: whether {plural(count, 'failed write')} left a key locked (too many, or the store is full)"
         yield Omission(text, OmissionKind.CHECK, "locked-keys")
+    if claims.unchecked_files:
+        yield Omission(claims.unchecked_files, OmissionKind.CHECK, "data-in-reach")
     if claims.omitted:
         text = f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)"
         yield Omission(text, OmissionKind.FAULT, "obligations")

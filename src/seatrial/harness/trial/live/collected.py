@@ -228,6 +228,7 @@ class Collected:
             unserved=probed.unserved,
             pauses=probed.pauses,
             unreached_files=probed.unreached_files,
+            unchecked_files=probed.unchecked_files,
         )
 
     def note_participation(self, participation: Participation | None) -> None:

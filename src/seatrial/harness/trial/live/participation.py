@@ -12,10 +12,11 @@ from typing import Final
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.open_files import open_for_writing
+from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.judge.participation import Participation, Signs, Stance
 from seatrial.harness.trial.judge.stored_writes import Storage, WrittenKeys, storage_in
-from seatrial.harness.trial.live.open_files import writable_files
 from seatrial.history import Op, OpType, StatusSample
 
 WAIT_AFTER_FAULTS_S: Final = 5.0  # in real time, because each trial of a search may have to wait
@@ -186,7 +187,7 @@ class ParticipationWatch:
         }
         if all(signs.is_member for signs in nodes.values()):
             return nodes
-        files = {node: writable_files(self._cluster.node_state(node).pid) for node in running}
+        files = {node: open_for_writing(family(self._cluster.node_state(node).pid)).identities for node in running}
         of_servers = {file for node in serving for file in files.get(node, ())}
         for node, signs in nodes.items():
             storage = storage_in(self._cluster.data_directory(node), self._keys.to_find_on(node), self._began_ns)

@@ -19,7 +19,7 @@ from typing import Final
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.bypass import Bypass, Sockets, describe_bypasses
 from seatrial.harness.environments.local.cluster import ProcessCluster
-from seatrial.harness.environments.local.diagnosis import data_out_of_reach
+from seatrial.harness.environments.local.open_files import OutOfReach, files_out_of_reach, must_keep_data_in_reach
 from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.judge.conditions import Claims
@@ -40,8 +40,8 @@ class Probes:
         self._has_faults = bool(plan.faults)
         is_proxied = cluster.proxies is not None and not cluster.has_packets and len(cluster.nodes) > 1
         self._relies_on_proxies = is_proxied and any("links" in fault.needs for fault in plan.faults)
-        must_survive = "power-failure" in cluster.driver.survives_on_all_nodes and not cluster.companions
-        self._needs_data_in_reach = must_survive and any("power" in fault.needs for fault in plan.faults)
+        has_power_failure = any("power" in fault.needs for fault in plan.faults)
+        self._needs_data_in_reach = has_power_failure and must_keep_data_in_reach(cluster)
         self._found: set[Bypass] = set()
         self._problem = ""
         self._pauses: list[ProbePause] = []
@@ -69,8 +69,14 @@ class Probes:
         if self._cluster.proxies is not None and not self._relies_on_proxies:
             await self._look_for_direct_traffic()
         unserved = await self._unserved(recovery, recorder)
-        files = data_out_of_reach(self._cluster) if self._needs_data_in_reach else []
-        return Claims(bypasses=bypasses, unserved=unserved, pauses=self._pauses, unreached_files=files)
+        outside = files_out_of_reach(self._cluster) if self._needs_data_in_reach else OutOfReach()
+        return Claims(
+            bypasses=bypasses,
+            unserved=unserved,
+            pauses=self._pauses,
+            unreached_files=outside.data_files,
+            unchecked_files=outside.not_checked,
+        )
 
     async def _look_for_direct_traffic(self) -> None:
         if self.participation.has_unproven_nodes():
