@@ -151,6 +151,17 @@ def test_a_run_directory_keeps_the_local_files_that_a_driver_imports(tmp_path):
     assert 'system = "driver.py:Store"' in (run / "trial.toml").read_text()
 
 
+@pytest.mark.parametrize("user", ["driver.py", "paths.py"])
+def test_code_that_finds_files_beside_itself_runs_from_its_original_if_that_exists(tmp_path, user):
+    (project := tmp_path / "project").mkdir()
+    for name in ("driver.py", "paths.py"):
+        (project / name).write_text("import paths\n" + "HERE = Path(__file__).parent\n" * (name == user))
+    Trial(system=f"{project}/driver.py:Store").keep(tmp_path)
+    assert Trial.load(tmp_path / "trial.toml").system == f"{project}/driver.py:Store"
+    project.rename(tmp_path / "moved")
+    assert Trial.load(tmp_path / "trial.toml").system == f"{tmp_path}/driver.py:Store"
+
+
 SKEWED_CLIENT = """
 from seatrial.api import Client
 class Skewed(Client):

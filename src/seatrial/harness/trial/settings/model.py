@@ -6,6 +6,7 @@ Invariant: a trial file is complete. The same file, environment and versions pro
 from __future__ import annotations
 
 import math
+import re
 import shlex
 import shutil
 from collections.abc import Callable, Sequence
@@ -40,6 +41,8 @@ CLIENTS_MAX = 256
 OBJECTS_MAX = 10_000
 RATE_MIN = 1.0
 VALUE_SIZE_MAX = 4 << 20
+# Python code needs one of these names to find its own directory, or to load a module that it does not import.
+_USES_ITS_PLACE = re.compile(rb"\b(__file__|__spec__|__path__|inspect|importlib|pkgutil)\b")
 
 
 class Generated(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -232,7 +235,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         relocated = relocation(directory)
         options = {key: relocated(value) for key, value in trial.options.items()}
         trial = msgspec.structs.replace(trial, options=options).renamed(relocated)
-        trial = trial.renamed(lambda name: beside(name, directory))
+        trial = trial.renamed(lambda name: _original_or_copy(beside(name, directory), directory))
         return {field: getattr(trial, field) for field in fields}
 
     def renamed(self, name: Callable[[str], str]) -> Self:
@@ -265,7 +268,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
         The Python files that the trial refers to are copied there too, along with the local files that they import,
         unless one of them is private. A system's TOML file is not copied, because it must stay beside the
-        programs that it refers to.
+        programs that it refers to. For the same reason, the trial names the original of a Python file that may look
+        for other files beside itself.
         """
 
         def kept(name: str) -> str:
@@ -277,14 +281,14 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             sources = [file, *local_imports(file)]
             if not may_copy(sources):
                 return with_file(name, file.resolve())
-            same = True
+            is_equivalent = not any(_USES_ITS_PLACE.search(source.read_bytes()) for source in sources)
             for source in sources:
                 copy = directory / source.relative_to(file.parent)
                 if not copy.exists():
                     copy.parent.mkdir(parents=True, exist_ok=True)
                     shutil.copy(source, copy)
-                same &= copy.read_bytes() == source.read_bytes()
-            return with_file(name, file.name if same else file.resolve())
+                is_equivalent &= copy.read_bytes() == source.read_bytes()
+            return with_file(name, file.name if is_equivalent else file.resolve())
 
         self.renamed(kept).save(directory / "trial.toml")
         store_places(directory)
@@ -322,6 +326,15 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         for key, value in sorted(self.options.items()):
             command += ["--option", f"{key}={value}"]
         return shlex.join(command)
+
+
+def _original_or_copy(name: str, directory: Path) -> str:
+    """Return a name with the copy of its Python file in a run's directory, if this host lacks the original."""
+    file = file_of(name)
+    if file is None or file.suffix != ".py" or not file.is_absolute() or file.exists():
+        return name
+    copy = directory / file.name
+    return with_file(name, copy) if copy.is_file() else name
 
 
 def _recording_beside(path: Path) -> dict[str, str]:
