@@ -1,6 +1,7 @@
 """`seatrial doctor --system`, and the diagnosis of a cluster that does not start."""
 
 import json
+import re
 import sys
 from pathlib import Path
 
@@ -194,6 +195,25 @@ def test_namespaces_are_advised_if_the_cluster_forms_in_them(tmp_path, capsys):
     status, report = doctor(describe(tmp_path, "fixed-port"), capsys)
     assert status == 2
     assert report["problem"] == ['the cluster forms only if each node has its own network namespace; set env = "netns"']
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize("port", ['"25300 + {node}"', "25300"], ids=["own ports", "one port"])
+def test_namespaces_are_not_advised_for_nodes_that_listen_only_on_localhost(tmp_path, capsys, port):
+    if reason := without_namespaces():
+        pytest.skip(reason)
+    command = [sys.executable, "-m", "http.server", "--bind", "127.0.0.1", "--directory", "{data_dir}", "{peer_port}"]
+    (file := tmp_path / "store.toml").write_text(f"""
+        name = "store"
+        command = {json.dumps(command)}
+        ports.peer = {port}
+        start_timeout = "8s"
+        endpoints.http = "http://{{peer_address}}"
+    """)
+    status, report = doctor(str(file), capsys)
+    assert status == 2 and "network namespaces do not help" in report["note"]
+    assert re.search(r"listens on 127.0.0.1:2530\d instead of .*; make it listen on {peer_host}", report["problem"][-1])
 
 
 @pytest.mark.slow

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.node import Node
-from seatrial.harness.environments.local.bypass import ANY_HOST, listeners_of
+from seatrial.harness.environments.local.bypass import ANY_HOST, Socket, listeners_of
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.linux import disk_faults
 from seatrial.harness.environments.local.open_files import HOLDS_NO_DATA, open_for_writing
@@ -74,10 +74,9 @@ def port_findings(cluster: ProcessCluster) -> list[Mismatch]:
                     (one.protocol, at.port),
                     Mismatch(f"{said} ({one.protocol}), which is not declared; {fix}", weight=Weight.INCIDENTAL),
                 )
-            elif at.host not in (ANY_HOST, node.address(name).host):
-                found.setdefault(
-                    ("host", name), Mismatch(f"{said} instead of {node.address(name)}; pass it {{{name}_host}}")
-                )
+            elif _hosts_on(at.port, sockets).isdisjoint((ANY_HOST, node.address(name).host)):
+                fix = f"make it listen on {{{name}_host}}"
+                found.setdefault(("host", name), Mismatch(f"{said} instead of {node.address(name)}; {fix}"))
             if at.host == ANY_HOST and not cluster.has_packets and one.protocol == "tcp":
                 fix = f"make it listen on {{{name or 'peer'}_host}}, or {USE_NETNS}"
                 found.setdefault(
@@ -90,6 +89,10 @@ def port_findings(cluster: ProcessCluster) -> list[Mismatch]:
             fix = f"pass it {{{name}_address}}, or correct [ports]"
             found.setdefault(name, Mismatch(f"node {node.id} does not listen on its port {name}; {fix}"))
     return list(found.values())
+
+
+def _hosts_on(port: int, sockets: Iterable[Socket]) -> set[str]:
+    return {one.local.host for one in sockets if one.local.port == port}
 
 
 def file_findings(cluster: ProcessCluster) -> list[Mismatch]:

@@ -9,7 +9,9 @@ import errno
 import os
 import socket
 import struct
+from ipaddress import IPv6Address
 
+EVERY_HOST = "0.0.0.0"
 _ROUTE, _SOCK_DIAG = 0, 4  # netlink families
 _ERROR, _DONE = 2, 3
 _NEW_LINK, _SET_LINK, _NEW_ADDRESS, _NEW_NEIGHBOUR, _LISTENERS = 16, 19, 20, 28, 18
@@ -116,6 +118,14 @@ class Netlink:
             raise OSError(number, os.strerror(number))
 
 
+def _host_of(family: int, packed: bytes) -> str:
+    """Return a socket's host. An IPv6 socket that may accept IPv4 connections gets the IPv4 form."""
+    if family == socket.AF_INET:
+        return socket.inet_ntoa(packed[:4])
+    address = IPv6Address(packed)
+    return EVERY_HOST if address.is_unspecified else str(address.ipv4_mapped or address)
+
+
 class Listeners:
     """A query socket for the listening TCP ports of the network namespace in which it was created."""
 
@@ -126,11 +136,11 @@ class Listeners:
     def fileno(self) -> int:
         return self._socket.fileno()
 
-    def ports(self) -> set[int]:
-        """Return the listening ports. Raises OSError."""
+    def ports(self) -> dict[int, set[str]]:
+        """Return the listening ports, each with the hosts to which it is bound. Raises OSError."""
         body = struct.pack("=BBBB48xII", 0, 0, 0, 0, _LISTEN_STATE, 0)  # IPv4 and IPv6
         self._socket.send(_HEADER.pack(_HEADER.size + len(body), _LISTENERS, _REQUEST | _DUMP, 0, 0) + body)
-        found: set[int] = set()
+        found: dict[int, set[str]] = {}
         while True:
             answer = self._socket.recv(_ANSWER_BYTES)
             while answer:
@@ -139,5 +149,6 @@ class Listeners:
                     return found
                 if kind == _ERROR:
                     raise OSError(errno.EOPNOTSUPP, "the kernel cannot list listening sockets (it lacks inet_diag)")
-                found.add(struct.unpack_from("!H", answer, 20)[0])
+                family, port, host = struct.unpack_from("!B3xH2x16s", answer, _HEADER.size)
+                found.setdefault(port, set()).add(_host_of(family, host))
                 answer = answer[(size + 3) & ~3 :]

@@ -17,7 +17,7 @@ from functools import partial
 from time import monotonic
 from typing import Final, NamedTuple
 
-from seatrial.harness.environments.local.netns.netlink import Listeners
+from seatrial.harness.environments.local.netns.netlink import EVERY_HOST, Listeners
 from seatrial.harness.environments.local.netns.unshare import enter
 
 PIECE_BYTES = 1 << 16
@@ -35,6 +35,12 @@ class Entrance(NamedTuple):
     file: socket.socket
     port: int
     destination: str  # The node's address, or the path of a Unix socket that gets the connections instead.
+
+    def leads_to(self, hosts: set[str]) -> bool:
+        """Return whether a connection would reach a node that listens on `port` at these hosts."""
+        if self.destination.startswith("/"):
+            return bool(hosts)
+        return self.destination in hosts or EVERY_HOST in hosts
 
 
 @dataclass
@@ -91,7 +97,7 @@ class PortForwarder:
     def _sync_ports(self, room: _Room) -> None:
         """Open and close the forwarded ports, so that each accepts connections only while the node listens on it."""
         ports = room.listeners.ports()
-        wanted = {entrance for entrance in room.entrances if entrance.port in ports}
+        wanted = {entrance for entrance in room.entrances if entrance.leads_to(ports.get(entrance.port, set()))}
         room.pause = LOOK_S if wanted != room.open else min(room.pause * LOOK_GROWTH, LOOK_S_MAX)
         for entrance in wanted - room.open:
             entrance.file.listen(BACKLOG)
