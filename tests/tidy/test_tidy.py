@@ -149,7 +149,8 @@ STANDS_IN = {
     },
     "grpc": {"server.transport.grpc"},
     "cryptography": {"harness.drivers.certificates"},
-    "google": {"server.transport.raft_pb2"},
+    "google": {"server.transport.raft_pb2", "harness.workloads.grpc_calls"},
+    "grpclib": {"harness.workloads.grpc_calls"},
 }
 BANNED_IN_SERVER = frozenset({"time", "random", "secrets", "threading", "uuid", "datetime", "subprocess", "tempfile"})
 BANNED_NAMES = frozenset({"utils", "util", "common", "helpers", "helper", "misc"})

@@ -92,7 +92,7 @@ def test_sessions_are_used_only_where_the_file_says_that_the_system_knows_them(t
         (SMALLEST + "[health]\nurl = 5\n", r"\[health\] url must be text in quotes, not 5"),
         (SMALLEST + '[status]\nurl = "x"\n', r"\[status\] needs leader"),
         (SMALLEST + '[endpoints]\nsessions = "yes"\n', r"\[endpoints\] sessions must be true or false"),
-        (SMALLEST + '[client]\ndelete = { path = "/x" }\n', "no key 'delete'; .*seatrial docs connect-a-client"),
+        (SMALLEST + '[client]\ndelete = { path = "/x" }\n', r"\[client\] read is missing"),
         (SMALLEST + '[health]\nurls = "x"\n', r"\[health\]: there is no key 'urls'; did you mean 'url'"),
     ],
 )

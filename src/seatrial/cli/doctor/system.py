@@ -36,6 +36,7 @@ from seatrial.cli.doctor.checklist import advice_on, probed_facts, run_checklist
 from seatrial.cli.doctor.ending import format_ending, format_entry
 from seatrial.cli.doctor.habits import find_habits, format_lines, watch_s_for
 from seatrial.cli.doctor.outsiders import joining_problem
+from seatrial.cli.doctor.replies import replies_of_followers
 from seatrial.cli.doctor.restarts import stumbles_at_restart
 from seatrial.env import RealClock, Rng
 from seatrial.exit_status import EXIT_STATUS
@@ -49,6 +50,7 @@ from seatrial.harness.drivers.registry import has_file, is_named
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.diagnosis import (
+    ADDRESS_IN_USE,
     USE_NETNS,
     fault_limits,
     file_findings,
@@ -103,8 +105,8 @@ DECLARE_LEVEL: Final = (
     "--consistency; if not, this is a bug"
 )
 WEAKER_LEVEL: Final = (
-    "if the system allows stale reads, pass --consistency; if it reports errors in a 2xx response, describe them "
-    "under [client]"
+    "if the system allows stale reads, pass --consistency; if it reports errors in a successful response, describe "
+    "them under [client]"
 )
 CHECKLIST_FOLLOWS: Final = (
     "the system is ready for a trial; its checklist follows, and can take five minutes; a search runs it too, so you "
@@ -412,7 +414,9 @@ def _try_namespaces(trial: Trial, directory: Path, problems: list[str], report: 
     remaining = cancellation.run(_examine(prepared, directory, second, observes=False))
     if not second.has_formed:
         report.add("note", "network namespaces do not help")
-        return problems
+        # A conflict between the nodes has ended the first start before anything else could be seen.
+        has_conflict = any(ADDRESS_IN_USE.search(problem) for problem in problems)
+        return [*problems, *(f"in a network namespace, {problem}" for problem in remaining if has_conflict)]
     return [f"the cluster forms only if each node has its own network namespace; {USE_NETNS}", *remaining]
 
 
@@ -569,6 +573,9 @@ async def _check_requests(cluster: ProcessCluster, workload: Workload, report: R
             break
         op = succeeded[access]
         report.add(access, f"{workload.name}: {op.f} {op.key or ''} {json_library.dumps(op.value):.100}")
+    if isinstance(workload, KvWorkload) and "write" in succeeded:
+        async for reply in replies_of_followers(cluster, workload, str(succeeded["write"].key)):
+            report.add("reply", reply)
     for read in unwritten[:1]:
         problems.append(
             f"node {read.node} answered a read of {read.key} with status 200 and {read.value!r}, which no client "

@@ -14,14 +14,14 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from msgspec import structs
 
 from seatrial.harness.cluster.driver import Container, Driver, NoAnswer, NotReady, Service, Status, accepts
 from seatrial.harness.cluster.driver_calls import fetch, request
 from seatrial.harness.cluster.node import Address, Node
-from seatrial.harness.drivers.toml_client import clients_of
+from seatrial.harness.drivers.toml_client import clients_of, missing_grpc_packages
 from seatrial.harness.drivers.toml_operations import operations_client
 from seatrial.harness.drivers.toml_placeholders import Placeholders, fill, problems_in
 from seatrial.harness.drivers.toml_recording import sourced_client
@@ -38,11 +38,15 @@ from seatrial.harness.drivers.toml_status import StatusReader
 from seatrial.harness.environments.containers.container import join_command
 from seatrial.harness.environments.containers.images import source_of
 from seatrial.harness.proxy.messages.format import MessageFormat, checked
+from seatrial.inputs.addresses import parse_address
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import text_of
 from seatrial.inputs.misplaced_keys import with_advice
 from seatrial.inputs.plugins import beside, file_of
 from seatrial.inputs.suggestions import unknown_name_message
+
+if TYPE_CHECKING:
+    from seatrial.harness.drivers.toml_grpc import StatusCall
 
 PLACEHOLDERS_PAGE = "`seatrial docs describe` lists the placeholders"
 ELECTION_S = 3  # for a system that declares no failover time
@@ -70,7 +74,11 @@ class TomlDriver(Driver):
         self.status_has_digest = bool(self._system.status and self._system.status.digest)
         self.message_format = self._read_message_format(problems)
         self._joined: set[int] = set()
+        self.has_grpc_calls = self._system.has_grpc_calls
+        if self.has_grpc_calls and (missing := missing_grpc_packages()):
+            raise ValueError(f"{file}: {missing}")
         clients = clients_of(self._system, self._here, problems)
+        self._status_call = self._read_status_call(problems)
         self.clients = {self._workload_named(name): client for name, client in clients.items()}
         table = self._system.client
         self.default_client = table if table and table.keeps_default_client else ClientTable()
@@ -109,6 +117,18 @@ class TomlDriver(Driver):
     def _reader(self) -> StatusReader:
         """It is created late, because an option may still change the witnesses."""
         return StatusReader(self._system.status or StatusQuery(), self.witnesses)
+
+    def _read_status_call(self, problems: list[str]) -> StatusCall | None:
+        query, client = self._system.status, self._system.client or ClientTable()
+        if query is None or not query.rpc or not (query.proto or client.proto):
+            return None
+        from seatrial.harness.drivers.toml_grpc import status_call
+
+        errors: list[str] = []
+        call = status_call(query, client, self._here, errors)
+        # An error in the client's .proto file is reported once.
+        problems += [f"[status] {error}" for error in errors if f"[client] {error}" not in problems]
+        return call
 
     def _read_message_format(self, problems: list[str]) -> MessageFormat | None:
         entry: Any = self._system.messages
@@ -203,9 +223,18 @@ class TomlDriver(Driver):
             *system.join_command,
             *system.after_start_command,
         ]
-        texts += [*system.form_command, status.url, *status.command, *((health.url, *health.command) if health else ())]
+        texts += [
+            *system.form_command,
+            status.url,
+            status.address,
+            *status.command,
+            *((health.url, *health.command) if health else ()),
+        ]
         texts += [*system.environment.values(), *self._files.values(), *system.endpoints.values()]
         yield from problems_in(map(str, texts), words, later)
+        if system.has_grpc_calls:
+            yield from _address_errors("[endpoints] grpc", str(system.endpoints.get("grpc", "")), words)
+            yield from _address_errors("[status] address", status.address, words)
         for action in system.actions.values():
             both = words | {f"other_{name}": value for name, value in words.items()}
             yield from problems_in([action] if isinstance(action, str) else action, both, later)
@@ -403,6 +432,9 @@ class TomlDriver(Driver):
         assert query is not None
         if query.command:
             return await self._perform(query.command, node)
+        if self._status_call is not None:
+            address = fill(query.address or str(self._system.endpoints["grpc"]), self._words.of_node(node))
+            return await self._status_call.answer_of(Address.of(address))
         return (await fetch("GET", fill(query.url, self._words.of_node(node)))).text.removeprefix("\ufeff")
 
     async def status(self, node: Node) -> Sequence[Status]:
@@ -411,6 +443,20 @@ class TomlDriver(Driver):
         statuses = self._reader.statuses(await self.status_text(node), node.id, names)
         self.description_error = None if self.leaderless else self._reader.mismatch
         return statuses
+
+    def disconnect(self) -> None:
+        """Close the connections of the status calls, because the driver may outlive its cluster."""
+        if self._status_call is not None:
+            self._status_call.close()
+
+
+def _address_errors(key: str, template: str, words: Mapping[str, str]) -> Iterator[str]:
+    if not template or any(problems_in([template], words)):
+        return
+    try:
+        parse_address(fill(template, words))
+    except ValueError:
+        yield f'{key} must be a host and a port, as in "{{peer_address}}", not {template!r}'
 
 
 async def output_of(command: Sequence[str], environment: Mapping[str, str]) -> str:

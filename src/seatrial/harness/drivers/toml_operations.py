@@ -20,15 +20,8 @@ from seatrial.harness.drivers.toml_schema import ClientTable, OperationTable, Sy
 from seatrial.harness.operations.arguments import Arguments
 from seatrial.harness.operations.declaration import Operation, operations_of, reference_errors, response_of, sender_of
 from seatrial.harness.workloads import program
-from seatrial.harness.workloads.described_client import (
-    FORMS,
-    PLACEHOLDER,
-    DescribedClient,
-    RequestTemplate,
-    matches,
-    send,
-    text_of,
-)
+from seatrial.harness.workloads.described_client import FORMS, PLACEHOLDER
+from seatrial.harness.workloads.described_http import DescribedHttpClient, RequestTemplate, matches, send, text_of
 from seatrial.harness.workloads.http_responses import text_or_digest
 from seatrial.harness.workloads.kv_api import read_error
 from seatrial.harness.workloads.program_client import ProgramClient
@@ -63,7 +56,7 @@ def operations_client(system: SystemFile, base: type[Client] | None, problems: l
         return None
     operations = list(_with_ids_as_keys(operations))
     attributes = {f"operation {one.name}": one for one in operations}
-    return type(base.__name__ if base else "[operations]", (base or DescribedClient,), attributes)
+    return type(base.__name__ if base else "[operations]", (base or DescribedHttpClient,), attributes)
 
 
 def _with_ids_as_keys(operations: Sequence[Operation]) -> Iterator[Operation]:

@@ -17,7 +17,7 @@ from seatrial.harness.operations.recorded.http_slices import Rules
 from seatrial.harness.operations.recorded.http_source import HttpSource
 from seatrial.harness.operations.resp.source import RespSource
 from seatrial.harness.operations.sources import READ, Settings, Source, with_source
-from seatrial.harness.workloads.described_client import DescribedClient
+from seatrial.harness.workloads.described_http import DescribedHttpClient
 from seatrial.harness.workloads.user_client import Client
 
 OF_REQUESTS: Final = ("path", "method", "json", "body", "arguments", "after", "weight")  # The source decides these.
@@ -52,7 +52,7 @@ def sourced_client(
         )
     settings = {name: _settings_of(entry) for name, entry in system.sourced_operations.items()}
     try:
-        client = with_source(base or DescribedClient, new_source, settings)
+        client = with_source(base or DescribedHttpClient, new_source, settings)
         for name in settings.keys() - {READ}:
             new_source(settings).change(name)
     except ValueError as error:

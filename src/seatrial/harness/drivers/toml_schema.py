@@ -27,16 +27,15 @@ from seatrial.inputs.suggestions import nearest, unknown_name_message
 DAY_S: Final = 24 * 3600
 IMAGE_KEYS: Final = ("entrypoint", "user", "data", "working_dir", "stop_signal")  # fields of `Container`
 DRIVER_METHODS: Final = tuple(dict.fromkeys(method for methods in OPERATIONS.values() for method in methods))
+GRPC_STATUS_KEYS: Final = ("proto", "include", "address", "json")
+GRPC_ENDPOINT: Final = 'grpc under [endpoints], as in grpc = "{peer_address}"'
 
 # The description of a type completes the sentence "KEY must be ...".
 Text = Annotated[str, Meta(description="text in quotes")]
-# What to do about a key that users expect in a table, but that does not exist.
-INSTEAD_OF_KEYS: Final = {
-    ("client", "delete"): "deletions need a client in code, which `seatrial docs connect-a-client` describes",
-}
 Name = Annotated[str, Meta(min_length=1, description="text in quotes")]
 Flag = Annotated[bool, Meta(description="true or false")]
 Names = Annotated[tuple[Name, ...], Meta(description="a list of names")]
+Directories = Annotated[tuple[Name, ...], Meta(description="a list of directories")]
 Command = Annotated[tuple[str, ...], Meta(min_length=1, description="a list of strings, program first")]
 Arguments = Annotated[tuple[str, ...], Meta(description="a list of strings")]
 Action = Annotated[Name | Command, Meta(description="a URL in quotes or a command as a list of strings")]
@@ -67,8 +66,9 @@ class Health(Table, frozen=True):
     command: Command = ()
 
 
-class HttpRequest(Table, frozen=True):
-    path: Annotated[str, Meta(pattern=r"^/[!-~]*$", description='a path without spaces, such as "/keys/{key}"')]
+class DescribedRequest(Table, frozen=True):
+    path: Annotated[str, Meta(pattern=r"^/[!-~]*$", description='a path without spaces, such as "/keys/{key}"')] = ""
+    rpc: Name = ""
     method: Annotated[str, Meta(pattern=r"^[A-Za-z]*$", description='an HTTP method, such as "PUT"')] = ""
     json: Any = None
     body: Annotated[str | None, Meta(description="text in quotes")] = None
@@ -77,8 +77,11 @@ class HttpRequest(Table, frozen=True):
 class ClientTable(Table, frozen=True):
     command: Command = ()
     python: Name = ""
-    read: HttpRequest | None = None
-    write: HttpRequest | None = None
+    proto: Name = ""
+    include: Directories = ()
+    read: DescribedRequest | None = None
+    write: DescribedRequest | None = None
+    delete: DescribedRequest | None = None
     headers: dict[str, Text] = {}
     value: Text = ""
     encoding: Annotated[Literal["", "base64", "hex"], Meta(description="base64 or hex")] = ""
@@ -94,6 +97,15 @@ class ClientTable(Table, frozen=True):
     port: Name = "peer"
     user: Text = ""
     password: Text = ""
+
+    @property
+    def requests(self) -> dict[str, DescribedRequest]:
+        given = {"read": self.read, "write": self.write, "delete": self.delete}
+        return {name: request for name, request in given.items() if request is not None}
+
+    @property
+    def speaks_grpc(self) -> bool:
+        return bool(self.proto or self.include) or any(request.rpc for request in self.requests.values())
 
     @property
     def keeps_default_client(self) -> bool:
@@ -120,6 +132,11 @@ class RecordingTable(Table, frozen=True):
 class StatusQuery(Table, frozen=True):
     url: Name = ""
     command: Command = ()
+    rpc: Name = ""
+    proto: Name = ""
+    include: Directories = ()
+    address: Name = ""
+    json: Any = None
     leader: Text = ""
     leader_format: Text = "{node}"
     role: Text = ""
@@ -254,10 +271,16 @@ class SystemFile(Table, frozen=True):
 
     @property
     def declares_deletion_of_keys(self) -> bool:
-        """Whether one of the operations is the request with which the default client deletes a key."""
+        """Whether it describes a deletion, or has the default client's request for one among its operations."""
+        if self.client is not None and self.client.delete is not None:
+            return True
         tables = [entry for entry in self.operations.values() if isinstance(entry, OperationTable)]
         requests = {(table.method.upper(), table.path) for table in tables}
         return (self.client or ClientTable()).keeps_default_client and ("DELETE", "/api/v1/kv/{key}") in requests
+
+    @property
+    def has_grpc_calls(self) -> bool:
+        return bool((self.client and self.client.speaks_grpc) or (self.status and self.status.rpc))
 
     @property
     def speaks_resp(self) -> bool:
@@ -350,9 +373,7 @@ def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[s
     where, valid = f"[{path}] " if path else "", {}
     for key, value in table.items():
         if key not in kinds:
-            instead = INSTEAD_OF_KEYS.get((path, key))
-            message = f"there is no key {key!r}; {instead}" if instead else unknown_name_message("key", key, kinds)
-            problems.append(where.replace("] ", "]: ") + message)
+            problems.append(where.replace("] ", "]: ") + unknown_name_message("key", key, kinds))
             continue
         inner = get_args(kinds[key])[0] if isinstance(kinds[key], UnionType) else kinds[key]  # without None
         inner = OperationTable if inner is OperationEntry and isinstance(value, dict) else inner
@@ -408,13 +429,12 @@ def _mismatched_keys(table: Mapping[str, Any], system: SystemFile, *, needs_peer
     problems: list[str] = []
     _valid_part(system.packages, Packages, "packages", problems)
     yield from problems
-    for key in ("health", "status"):
-        if isinstance(query := table.get(key), dict) and ("url" in query) == ("command" in query):
-            yield f"[{key}] needs either url or command"
-    if system.status and system.status.url:
-        tells_leader = system.status.leader or system.status.role
-        if not (tells_leader or system.leaderless):
-            yield "[status] needs leader or role"
+    if isinstance(query := table.get("health"), dict) and ("url" in query) == ("command" in query):
+        yield "[health] needs either url or command"
+    if isinstance(query := table.get("status"), dict) and len(query.keys() & {"url", "command", "rpc"}) != 1:
+        yield "[status] needs either url or command, or rpc for gRPC"
+    if system.status:
+        yield from _status_errors(system.status, system)
     for name, entry in system.operations.items():
         if name in DRIVER_METHODS:
             yield from [f"[operations] {name} must be a URL or a command"] if isinstance(entry, OperationTable) else ()
@@ -424,3 +444,17 @@ def _mismatched_keys(table: Mapping[str, Any], system: SystemFile, *, needs_peer
         if isinstance(value, bool) != (key == "sessions"):
             expected = "true or false" if key == "sessions" else "text in quotes"
             yield f"[endpoints] {key} must be {expected}, not {value!r}"
+
+
+def _status_errors(status: StatusQuery, system: SystemFile) -> Iterator[str]:
+    if (status.url or status.rpc) and not (status.leader or status.role or system.leaderless):
+        yield "[status] needs leader or role"
+    if not status.rpc:
+        yield from (f"[status] {key} requires rpc" for key in GRPC_STATUS_KEYS if getattr(status, key))
+        return
+    if not (status.proto or (system.client and system.client.proto)):
+        yield "[status] rpc requires proto, the .proto file that declares it"
+    elif status.include and not status.proto:
+        yield "[status] include requires proto"
+    if not (status.address or "grpc" in system.endpoints):
+        yield f"[status] rpc requires {GRPC_ENDPOINT}"

@@ -18,7 +18,7 @@ import httpx
 
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.recorder.http_tap import HttpTap
-from seatrial.harness.workloads.described_client import matches, text_of
+from seatrial.harness.workloads.described_http import matches, text_of
 from seatrial.harness.workloads.redirects import redirect_of
 
 READ_BYTES: Final = 64 << 10

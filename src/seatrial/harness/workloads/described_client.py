@@ -1,23 +1,21 @@
-"""A client of registers whose HTTP requests and responses are described in a system's TOML file.
+"""A client of registers whose requests and responses are described in a system's TOML file, for any protocol.
 
-Invariant: a write is acknowledged only by a 2xx response without an error, and definitely fails only if it was never
-sent or the response matches `refused`.
+Invariant: a write is acknowledged only by a successful response without an error, and definitely fails only if it was
+never sent or the response matches `refused`.
 """
 
 from __future__ import annotations
 
 import json
 import re
+import time
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
-from functools import cache, partial
+from functools import cached_property, partial
 from hashlib import sha256
 from typing import Any, ClassVar, Final
-from urllib.parse import quote
 
-from seatrial.harness.workloads.http_outcomes import NEVER_SENT
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.inputs.json_paths import value_at
 from seatrial.inputs.plugins import PlainError
@@ -35,48 +33,42 @@ _DECODERS: Final[Mapping[str, Callable[[str], bytes]]] = {
     "hex": bytes.fromhex,
     "base64": partial(b64decode, validate=True),
 }
-STATUS_DIGITS: Final = 3
-_STATUS_FIELD: Final = re.compile(r"code|status|err|message|msg|reason|^(rc|ret|http)$", re.IGNORECASE)
-_COUNTER: Final = re.compile(
-    r"(index|entry|term|epoch|revision|version|seq|offset|commit|applied|time|stamp|took|ms|id)\W{1,4}\d[\w.:-]*",
-    re.IGNORECASE,
-)
-_STATUS_TEXT: Final = re.compile(r"(?:\W|error|err|e|http|status|code)*(?P<status>\d{3}\b.*)", re.IGNORECASE)
-_NO_ERROR: Final[tuple[object, ...]] = (None, False, "", [], {})
+_NO_ERROR: Final[tuple[object, ...]] = (None, False, "", "OK", [], {})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RequestTemplate:
-    """An HTTP request in which {key} and {value} stand for text, and {number} for the value as a JSON number.
+def _client_ids() -> Iterator[int]:
+    """Yield the numbers for {client}, which fit 31 bits.
 
-    It has a `json` value, a text `body`, or neither.
-
-    Attributes:
-        typed: The placeholders that keep their JSON type if they are alone in a string.
+    They follow the clock, because a store may remember the clients of an earlier process, and would then discard the
+    writes of a new one as duplicates.
     """
+    last = 0
+    while True:
+        last = max(last + 1, time.monotonic_ns() // 1_000_000 % 2**30)
+        yield last
 
-    method: str
-    path: str
-    json: Any = None
-    body: str | None = None
-    typed: Collection[str] = ()
+
+_CLIENT_IDS: Final = _client_ids()
 
 
 class DescribedClient(Client):
-    """A client that a subclass describes by its attributes.
+    """A client that a subclass describes by its attributes. Each protocol implements the last five methods.
 
     Attributes:
-        value: The path of the value in the JSON response to a read. If it is empty, the body is the value.
+        value: The path of the value in the response to a read.
         encoding: "hex" or "base64", if that value is encoded.
         error: The path of a field that is set if a request has failed. By default, it is any of `ERROR_FIELDS`, and a
             request has also failed if one of `SUCCESS_FIELDS` is false.
         acknowledged, missing, refused: Patterns of the responses which mean that a write has succeeded, that a key has
-            no value, and that a request had no effect. See `matches`.
+            no value, and that a request had no effect.
         is_verbatim: Whether `read` returns the value as it is. Otherwise it expects a number, which a body may quote.
+        leaves_after_refusal: Whether a refusal ends the connection, so that the next request goes to another node.
+        transcript: If it is a list, it receives the description of each response.
     """
 
-    read_request: ClassVar[RequestTemplate]
-    write_request: ClassVar[RequestTemplate]
+    read_request: ClassVar[Any]
+    write_request: ClassVar[Any]
+    delete_request: ClassVar[Any]
     headers: ClassVar[Mapping[str, str]] = {}
     value: ClassVar[str] = ""
     encoding: ClassVar[str] = ""
@@ -85,153 +77,94 @@ class DescribedClient(Client):
     missing: ClassVar[str] = ""
     refused: ClassVar[str] = ""
     is_verbatim: ClassVar[bool] = False
+    leaves_after_refusal: ClassVar[bool] = True
+    transcript: ClassVar[list[str] | None] = None
+
+    _sequence = 0
+
+    @cached_property
+    def _id(self) -> int:
+        return next(_CLIENT_IDS)
 
     async def read(self, key: str) -> object:
-        response = await send(self, self.read_request, self.headers, {"key": key})
-        if self._is_missing(response, key):
-            return None
-        self._require_success(response, key=key)
-        # The value is the whole body, unless `self.value` gives its path in a JSON body.
-        value: object = response.content.decode(errors="replace")
-        if self.value:
-            value = value_at(response.json(), _fill(self.value, {"key": key}))
-        elif self.encoding or not self.is_verbatim:
-            body = str(value).lstrip().rstrip("\r\n")  # Trailing spaces may be padding.
-            value = body.rstrip().strip('"') if '"' in body else body
-        if self.encoding and value is not None:
-            value = _DECODERS[self.encoding](str(value)).decode(errors="replace")
-        return None if value == "" and not self.is_verbatim else value
+        return self.value_in(await self._exchange(self.read_request, {"key": key}), key)
 
     async def write(self, key: str, value: int) -> None:
         # In a JSON body, {value} becomes a string, and {number} on its own becomes a number.
-        response = await send(self, self.write_request, self.headers, {"key": key, "value": value, "number": value})
-        self._require_success(response, self.acknowledged)
+        response = await self._exchange(self.write_request, {"key": key, "value": value, "number": value})
+        self.require_success(response, self.acknowledged)
 
-    def _require_success(self, response: Any, pattern: str = "", key: str | None = None) -> None:
+    async def _exchange(self, request: Any, words: Mapping[str, object]) -> Any:
+        # A store may expect consecutive numbers, so a request without one is not counted.
+        if "{sequence}" in repr(request):
+            self._sequence += 1
+        response = await self._send(request, {**words, "client": self._id, "sequence": self._sequence})
+        if self.transcript is not None:
+            self.transcript.append(self._describe(response))
+        return response
+
+    def require_success(self, response: Any, pattern: str = "", key: str | None = None) -> None:
         """Raise Failed if the node refused the request, and PlainError if the outcome is unknown.
 
-        A successful response has a status of 2xx, reports no error and matches `pattern`.
+        A successful response reports no error and matches `pattern`. `key` is given for a read.
         """
-        text = text_of(response)
-        message = f"HTTP {' '.join(text.split()):.200}"
-        if self.refused and self._describes(self.refused, response, key):
-            raise Failed(message, reconnect=True)
-        has_failed = not 200 <= response.status_code < 300 or self._reports_error(response)
-        if has_failed or not self._describes(pattern, response):
-            raise PlainError(message)
+        self._require_no_refusal(response, key)
+        if self._has_failed(response) or not self._fits(pattern, response):
+            raise PlainError(self._describe(response))
 
-    def _is_missing(self, response: Any, key: str) -> bool:
-        """Return whether a read found no key. A successful response without a value may say so in any words."""
-        if self._describes(self.missing or "^404 ", response, key):
-            return True
-        if not (self.missing and 200 <= response.status_code < 300) or self._has_value(_body_of(response), key):
-            return False
-        words = _COUNTER.sub("", text_of(response).replace(key, ""))
-        starts = (match.start() for match in re.compile(self.missing).finditer(words, STATUS_DIGITS))
-        return bool(re.search(self.missing, text_of(response))) and any(not words[at - 1].isdigit() for at in starts)
+    def _require_no_refusal(self, response: Any, key: str | None) -> None:
+        if self.refused and self._fits(self.refused, response, key):
+            raise Failed(self._describe(response), reconnect=self.leaves_after_refusal)
 
-    def _describes(self, pattern: str, response: Any, read_key: str | None = None) -> bool:
-        """Return whether a pattern fits a response, or a status that its body reports, as in `200 {"code": 404}`."""
-        text = text_of(response)
-        if matches(pattern, text):
-            return True
-        if not re.search(pattern, text):
-            return False
-        body = _body_of(response)
-        if read_key is not None and self._has_value(body, read_key):
-            return False
-        is_bare_number = str(body).strip().isdigit()  # A write may be answered with its value or its index.
-        return not is_bare_number and any(re.match(pattern, status) for status in _statuses_in(body))
+    def _error_fields(self, answer: object) -> list[str]:
+        """Return the paths of the fields with which a JSON answer reports an error."""
+        paths = (self.error,) if self.error else ERROR_FIELDS
+        flags = () if self.error else SUCCESS_FIELDS
+        errors = [path for path in paths if field_of(answer, path) not in _NO_ERROR]
+        return errors + [flag for flag in flags if field_of(answer, flag) is False]
 
-    def _has_value(self, body: object, key: str) -> bool:
-        value = _field(body, _fill(self.value, {"key": key})) if self.value else body
-        if not isinstance(value, str | int):
-            return False
-        return bool(re.fullmatch(r"[\w+/=]+" if self.encoding else r"\d+", str(value).strip()))
+    def _decoded(self, value: object) -> object:
+        """Undo the `encoding` of a value. Raises ValueError."""
+        if not self.encoding or value is None:
+            return value
+        return _DECODERS[self.encoding](str(value)).decode(errors="replace")
 
-    def _reports_error(self, response: Any) -> bool:
-        try:
-            answer = response.json()
-        except ValueError:  # Plain text has no fields.
-            return False
-        if self.error:
-            return _field(answer, self.error) not in _NO_ERROR
-        has_error = any(_field(answer, name) not in _NO_ERROR for name in ERROR_FIELDS)
-        return has_error or any(_field(answer, name) is False for name in SUCCESS_FIELDS)
+    def value_in(self, response: Any, key: str) -> object:
+        """Return the value in the response to a read, or None for a missing key. Raises like `require_success`."""
+        raise NotImplementedError
+
+    async def _send(self, request: Any, words: Mapping[str, object]) -> Any:
+        """Send a request with `words` in its placeholders. Raises Failed if it was never sent."""
+        raise NotImplementedError
+
+    def _describe(self, response: Any) -> str:
+        """Return the name of the protocol, and the start of the text that patterns are matched against."""
+        raise NotImplementedError
+
+    def _fits(self, pattern: str, response: Any, read_key: str | None = None) -> bool:
+        raise NotImplementedError
+
+    def _has_failed(self, response: Any) -> bool:
+        """Return whether the response reports an error, by its status or by a field."""
+        raise NotImplementedError
 
 
-async def send(client: Client, template: RequestTemplate, extra: Mapping[str, str], words: Mapping[str, object]) -> Any:
-    """Send a request with `words` in its placeholders, and `extra` headers. Raises Failed if it was never sent.
+class DeletingClient(DescribedClient):
+    """A described client that has a `delete_request`. The workloads delete keys only if a client has the method."""
 
-    A word of None is absent. The query parameters, JSON fields and list elements that use it are omitted.
-    """
-    path = _fill(_without_absent_parameters(template.path, words), words, partial(quote, safe=""))
-    headers, content = {name.lower(): text for name, text in extra.items()}, None
-    if template.json is not None:
-        headers.setdefault("content-type", "application/json")
-        content = json.dumps(_fill_json(template.json, words, template.typed)).encode()
-    elif template.body is not None:
-        content = _fill(template.body, words).encode()
-    try:
-        return await client.http.request(template.method, f"{client.node.http}{path}", content=content, headers=headers)
-    except NEVER_SENT as error:
-        raise Failed(f"not connected: {error}", reconnect=True) from error
+    async def delete(self, key: str) -> None:
+        # The response for a missing key may come from a stale replica, so its outcome is unknown.
+        self.require_success(await self._exchange(self.delete_request, {"key": key}), self.acknowledged)
 
 
-def _field(answer: object, path: str) -> object:
+def field_of(answer: object, path: str) -> object:
     """Return the value at `path` in a JSON response, or None if there is none."""
     with suppress(LookupError):
         return value_at(answer, path)
     return None
 
 
-def _body_of(response: Any) -> object:
-    try:
-        return response.json()
-    except ValueError:
-        return response.content.decode(errors="replace")
-
-
-def _statuses_in(body: object) -> Iterator[str]:
-    """Yield each status that a body reports, with the text after it. Other numbers, such as indexes, are skipped."""
-    if isinstance(body, list):
-        for item in body:
-            yield from _statuses_in(item) if isinstance(item, dict) else ()
-    elif isinstance(body, dict):
-        for name, value in body.items():
-            if isinstance(value, dict | list) or _STATUS_FIELD.search(name):
-                yield from _statuses_in(value)
-    elif found := _STATUS_TEXT.match(str(body)):
-        yield f"{found['status']} "
-
-
-def text_of(response: Any) -> str:
-    return f"{response.status_code} {response.content.decode(errors='replace')}"
-
-
-def matches(pattern: str, text: str) -> bool:
-    """Search a response, given as its status, a space and its body, without confusing the status with the body.
-
-    A part of the pattern that describes a status, such as "404" or "5..", does not match a value or an index in the
-    body. Any other part, such as "0", does not match the last digits of the status.
-    """
-    expression, position = re.compile(pattern), 0
-    while position <= len(text) and (match := expression.search(text, position)):
-        is_in_body = match.start() >= STATUS_DIGITS
-        if match.start() == 0 or (is_in_body and match[0][:1] not in _classes_of_status(pattern)):
-            return True
-        position = match.start() + 1
-    return False
-
-
-@cache
-def _classes_of_status(pattern: str) -> set[str]:
-    """Return the first digit of each status that a pattern describes without any body."""
-    found = (re.match(pattern, f"{status} ") for status in range(200, 600))
-    return {match[0][0] for match in found if match and match.end() >= STATUS_DIGITS}
-
-
-def _fill(text: str, words: Mapping[str, object], escape: Callable[[str], str] = str) -> str:
+def fill(text: str, words: Mapping[str, object], escape: Callable[[str], str] = str) -> str:
     """Replace placeholders such as {key} and {key:hash} with their values in `words`."""
 
     def replacement(match: re.Match[str]) -> str:
@@ -254,20 +187,12 @@ def _as_text(word: object) -> str:
     return "" if word is None else str(word)
 
 
-def _is_absent(template: object, words: Mapping[str, object]) -> bool:
+def is_absent(template: object, words: Mapping[str, object]) -> bool:
     """Return whether this is a string with the placeholder of an absent word."""
     return isinstance(template, str) and any(words.get(name, "") is None for name, _ in PLACEHOLDER.findall(template))
 
 
-def _without_absent_parameters(path: str, words: Mapping[str, object]) -> str:
-    if None not in words.values():
-        return path
-    resource, _, query = path.partition("?")
-    query = "&".join(parameter for parameter in query.split("&") if not _is_absent(parameter, words))
-    return f"{resource}?{query}" if query else resource
-
-
-def _fill_json(template: object, words: Mapping[str, Any], typed: Collection[str]) -> object:
+def fill_json(template: object, words: Mapping[str, Any], typed: Collection[str]) -> object:
     """Replace the placeholders throughout a JSON value. Alone in a string, {number} and {key:hash} become numbers."""
     match template:
         case str() if template[1:-1] in typed and PLACEHOLDER.fullmatch(template):
@@ -275,12 +200,12 @@ def _fill_json(template: object, words: Mapping[str, Any], typed: Collection[str
         case "{number}":
             return int(words["number"])
         case "{key:hash}":
-            return int(_fill("{key:hash}", words))
+            return int(fill("{key:hash}", words))
         case str():
-            return _fill(template, words)
+            return fill(template, words)
         case list():
-            return [_fill_json(item, words, typed) for item in template if not _is_absent(item, words)]
+            return [fill_json(item, words, typed) for item in template if not is_absent(item, words)]
         case dict():
-            present = (pair for pair in template.items() if not any(_is_absent(part, words) for part in pair))
-            return {_fill(name, words): _fill_json(item, words, typed) for name, item in present}
+            present = (pair for pair in template.items() if not any(is_absent(part, words) for part in pair))
+            return {fill(name, words): fill_json(item, words, typed) for name, item in present}
     return template

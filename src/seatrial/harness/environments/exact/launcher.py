@@ -12,6 +12,7 @@ from seatrial.engine.bundle import Bundle
 from seatrial.engine.launcher import BundleLauncher, Launcher
 from seatrial.engine.recording import Launch, Recording
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.exact import preparation, surroundings
 
 
@@ -47,6 +48,8 @@ class HarnessLauncher(Launcher):
         modules += ["seatrial.cli.launcher", "seatrial.server.process"] if driver.name == "own" else []
         if type(driver).__module__.startswith("seatrial.systems."):  # It imports the system's client library.
             modules.append(type(driver).__module__)
+        if isinstance(driver, TomlDriver) and driver.has_grpc_calls:
+            modules.append("seatrial.harness.drivers.toml_grpc")
         variables = surroundings.mentioned_variables(texts)
         if recorded is not None and recorded.launch.can_repeat(order):
             launch = recorded.launch

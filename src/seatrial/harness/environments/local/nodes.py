@@ -165,6 +165,8 @@ class Nodes(NodeGroup):
             await cancellation.cancel_and_wait(list(self._after_starts))
             await self._http.aclose()
             await self._ready_http.aclose()
+            if isinstance(self.driver, TomlDriver):
+                self.driver.disconnect()
 
     def _process_ended(self, process: NodeProcess) -> None:
         this = next((this for this in self._nodes.values() if this.process is process), None)

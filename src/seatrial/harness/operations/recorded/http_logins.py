@@ -26,7 +26,7 @@ from seatrial.harness.operations.recorded.http_requests import (
     request_of,
 )
 from seatrial.harness.operations.recorded.http_values import MEMBER, Value
-from seatrial.harness.workloads.described_client import text_of
+from seatrial.harness.workloads.described_http import text_of
 from seatrial.harness.workloads.user_client import Failed
 from seatrial.history import Json
 

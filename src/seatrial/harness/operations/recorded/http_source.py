@@ -24,7 +24,7 @@ from seatrial.harness.operations.recorded.library import Understanding
 from seatrial.harness.operations.recorded.step_tally import StepTally
 from seatrial.harness.operations.recorded.summary import summary_rows
 from seatrial.harness.operations.sources import READ, Call, Row, Settings, Source, Supply
-from seatrial.harness.workloads.described_client import text_of
+from seatrial.harness.workloads.described_http import text_of
 from seatrial.harness.workloads.http_outcomes import NEVER_SENT
 from seatrial.harness.workloads.http_responses import text_or_digest
 from seatrial.harness.workloads.lean_http import Chunked

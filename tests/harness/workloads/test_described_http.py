@@ -9,18 +9,19 @@ import pytest
 from seatrial.env import Rng
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.workloads.base import Request
-from seatrial.harness.workloads.described_client import DescribedClient, RequestTemplate
+from seatrial.harness.workloads.described_client import DeletingClient
+from seatrial.harness.workloads.described_http import DescribedHttpClient, RequestTemplate
 from seatrial.harness.workloads.user_client import Session
 
 
-class Described(DescribedClient):
+class Described(DescribedHttpClient):
     read_request = RequestTemplate(method="GET", path="/get?key={key}")
     write_request = RequestTemplate(method="POST", path="/set", json={"{key}": ["{value}", "{number}", True]})
     value = "Ok.value"
     refused = "NotLeader|421"
 
 
-def perform(request, status, body, **attributes):
+def perform(request, status, body, kind=Described, **attributes):
     """Return the outcome of a request that gets this response, and the HTTP request that was sent."""
     sent = []
 
@@ -30,7 +31,7 @@ def perform(request, status, body, **attributes):
 
     async def main():
         session = Session(
-            Described.configured(**attributes),
+            kind.configured(**attributes),
             [Node(id=1, http="http://node")],
             Rng(1),
             open_http=lambda: httpx.AsyncClient(transport=httpx.MockTransport(respond)),
@@ -139,3 +140,13 @@ def test_keys_and_values_can_be_encoded():
     number, value = json.loads(one.content)
     assert value == "Nw=="
     assert float(number) == number != json.loads(other.content)[0]
+
+
+@pytest.mark.parametrize(("status", "outcome"), [(204, "ok"), (421, "fail"), (404, "info"), (503, "info")])
+def test_a_deletion_is_judged_like_a_write(status, outcome):
+    class Deleting(Described, DeletingClient):
+        delete_request = RequestTemplate(method="DELETE", path="/keys/{key}")
+
+    completion, sent = perform(Request("delete", "k"), status, "", kind=Deleting)
+    assert (completion.type, sent.method, sent.url.path) == (outcome, "DELETE", "/keys/k")
+    assert not hasattr(Described, "delete")
