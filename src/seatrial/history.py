@@ -62,6 +62,7 @@ class Op:
 STORM = "storm"  # the fault whose events enclose those of a storm's faults
 ROUNDS = "rounds"  # the same for rounds
 ENCLOSING = (STORM, ROUNDS)
+ENDING = "ending"  # in the evidence of the injection that keeps a minority away while all else is healed
 HANDWRITTEN = "handwritten"  # in the evidence of a storm's injection, if the user's own plan asked for it
 
 
@@ -111,6 +112,11 @@ class FaultEvent:
     def onset_ns(self) -> int:
         """The time at which the fault began to act."""
         return self.time_ns if self.signalled_ns is None else self.signalled_ns
+
+    @property
+    def is_ending(self) -> bool:
+        """Whether the fault keeps a minority away while the rest of its episode is healed."""
+        return ENDING in (self.evidence or {})
 
     def has(self, trait: Trait) -> bool:
         """Return whether the fault has a trait."""

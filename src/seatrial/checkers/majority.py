@@ -203,7 +203,7 @@ def _outages(evidence: Evidence) -> Iterator[_Outage]:
             continue
         fault, facts = injections[heal.id], heal.evidence or {}
         if fault.has(Trait.OUTAGE) and fault.has(Trait.CUTS_LINKS):
-            if fault.majority:
+            if fault.majority or fault.is_ending:  # An ending begins while other faults are still active.
                 yield _Outage(fault, tuple(fault.targets), fault.time_ns, heal.time_ns)
         elif "halted_until_ns" in facts:
             yield _Outage(fault, tuple(facts["halted_nodes"]), fault.time_ns, facts["halted_until_ns"])

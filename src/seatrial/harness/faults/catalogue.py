@@ -13,13 +13,12 @@ from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.faults.episodes import Composer, Episode, Scope, name_of
-from seatrial.harness.faults.generators.absences import draw_absence, draw_lapse
+from seatrial.harness.faults.generators.absences import draw_absence, draw_lapse, draw_relapse
 from seatrial.harness.faults.generators.background import draw_background
 from seatrial.harness.faults.generators.chains import draw_chain
 from seatrial.harness.faults.generators.contention import draw_contention
 from seatrial.harness.faults.generators.interruptions import draw_interruptions
 from seatrial.harness.faults.generators.members import draw_lost_member
-from seatrial.harness.faults.generators.minorities import draw_minority
 from seatrial.harness.faults.generators.mixed import draw_mixed
 from seatrial.harness.faults.generators.obligations import PURPOSE as OBLIGATION
 from seatrial.harness.faults.generators.obligations import draw_obligation, obligations_of
@@ -63,9 +62,9 @@ GENERATORS: Final = (
     Generator("background", draw_background, run=0, search=10, cost=3),
     MIXED,
     Generator(OBLIGATION, draw_obligation, run=0, search=2, cost=2),
-    Generator("minority", draw_minority, run=0, search=2, cost=4),
     Generator("member", draw_lost_member, run=0, search=2, cost=3),
     Generator("lapse", draw_lapse, run=0, search=6, cost=1),
+    Generator("relapse", draw_relapse, run=0, search=10, cost=1),
     Generator("tail", draw_tail, run=0, search=3, cost=2),
     Generator("absence", draw_absence, run=0, search=3, cost=5),
 )

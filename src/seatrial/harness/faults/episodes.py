@@ -39,6 +39,7 @@ from seatrial.harness.faults.upgrades import Upgrade
 FAILOVERS: Final = 3  # The longest fault lasts this many failover times.
 UPGRADE_PURPOSE: Final = "upgrade"
 PAUSE_US: Final = 10_000  # between two episodes of a search
+MARGIN: Final = 1.1  # An outage lasts this much longer than the time in which a majority must serve.
 FEW_KINDS: Final = 7  # With more kinds of fault than this, there is no time for a long fault of each.
 STALE_FAILOVERS: Final = 3
 QUICK_FAILOVER_US: Final = 2 * SECOND_US
@@ -114,6 +115,11 @@ class Setting:
     def failover_us(self) -> int:
         return self.duration_range_us[1] // FAILOVERS
 
+    @property
+    def judged_outage_us(self) -> int:
+        """The time after which a majority that has not served has stalled."""
+        return round(MARGIN * self.majority_wait_us) + self.failover_us
+
     def may_crash_all(self, kind: str) -> bool:
         """Return whether this kind of crash may hit all nodes at once. A graceful stop is treated like a kill."""
         return total_crash_of(by_name(kind).traits) in self.survives_on_all_nodes
@@ -168,8 +174,11 @@ class Episode:
 
     def planned(self, number: int, at_us: int) -> list[PlannedFault]:
         """Return its faults as a plan stores them, for the episode with this number and start."""
-        stored = partial(replace, episode=number, episode_name=self.name, load=self.load, required=self.required)
-        return [stored(fault, at_us=at_us + fault.at_us, purpose=self.purpose, ordered=True) for fault in self.faults]
+        stored = partial(replace, episode=number, episode_name=self.name, purpose=self.purpose, required=self.required)
+        return [
+            stored(fault, at_us=at_us + fault.at_us, load=Load.SERVED if fault.ending else self.load, ordered=True)
+            for fault in self.faults
+        ]
 
 
 def in_sequence(episodes: Sequence[Episode], at_us: int) -> FaultPlan:

@@ -32,6 +32,7 @@ from seatrial.harness.cluster.snapshots import has_snapshot
 from seatrial.harness.cluster.sole_writer import SeveralWriters
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, choose_nodes, injected
+from seatrial.harness.faults.ending import Ending, choose_minority, endings_of
 from seatrial.harness.faults.membership import MembershipUnchanged
 from seatrial.harness.faults.observer import Observer
 from seatrial.harness.faults.outages import Never, Outages, Stopped, Unassumed
@@ -40,11 +41,11 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.round_runner import ActiveFault, RoundRunner
 from seatrial.harness.faults.rounds import RoundOutcome, Rounds, decisive_among
 from seatrial.harness.faults.storm import Storm
-from seatrial.harness.faults.storm_runner import StormRunner, Strike
+from seatrial.harness.faults.storm_runner import StormRunner, Strike, reason_to_spare_majority
 from seatrial.harness.faults.targets import Role, Target
 from seatrial.harness.faults.timetable import Timetable, end_of, start_of
 from seatrial.harness.faults.triggers import Event, Trigger, armed
-from seatrial.history import ENCLOSING, HANDWRITTEN, FaultEvent
+from seatrial.history import ENCLOSING, ENDING, HANDWRITTEN, FaultEvent
 from seatrial.lifetimes.cancellation import cancel_and_wait, run_shielded
 
 HEAL_TIMEOUT_S = 30.0
@@ -195,6 +196,7 @@ class _Nemesis:
             self._required.add(len(plan.faults) - 1)
         self._postponed: dict[str, PlannedFault] = {}  # by kind: a skipped crash of all nodes
         self._timetable = Timetable(plan.faults, now_ns, stop)
+        self._endings = endings_of(plan.faults)
         self._outages = Outages(cluster, now_ns, stop, patience_s)
         self._aiming = asyncio.Lock()  # Faults choose their targets one at a time, in arrival order.
         self._heals = 0
@@ -208,13 +210,13 @@ class _Nemesis:
         """Return one fault to try now for each kind of fault that has never taken effect under load.
 
         A spare fault lasts longer at each `chance`. Faults of the plan that name specific nodes or wait for a trigger
-        event are retried only if the clients were idle. Storms and rounds are not retried.
+        event are retried only if the clients were idle. Storms, rounds and endings are not retried.
         """
         found = self._missed_by_idle_clients() | {
             planned.kind: planned
-            for planned in plan.faults
+            for number, planned in enumerate(plan.faults)
             if isinstance(planned.target, str)
-            and not (planned.when or planned.kind in ENCLOSING)
+            and not (planned.when or planned.kind in ENCLOSING or self._is_part_of_ending(number))
             and self._bit.get(by_name(planned.kind).name) is False
         }
         for kind in list(self._postponed):  # The nodes may have begun to store data since.
@@ -235,13 +237,16 @@ class _Nemesis:
         tested_kinds: set[str] = set()
         for healed in self._past:
             turn = healed.turn
-            is_idle_by_design = turn.planned.load in (*BACKLOGS, Load.COHORT)
+            is_idle_by_design = turn.planned.load in (*BACKLOGS, Load.COHORT) or self._is_part_of_ending(turn.number)
             if not is_idle_by_design and self._observer.were_clients_idle(turn.began_ns, healed.end_ns):
                 if turn.over is None:  # The faults of a storm or a round have no plan that could be repeated.
                     repetitions[turn.planned.kind] = healed.repetition()
             elif healed.took_effect:
                 tested_kinds.add(turn.planned.kind)
         return {kind: planned for kind, planned in repetitions.items() if kind not in tested_kinds}
+
+    def _is_part_of_ending(self, number: int) -> bool:
+        return number in self._endings and number not in self._endings[number].earlier
 
     @asynccontextmanager
     async def episode(self, number: int, first: PlannedFault) -> AsyncIterator[None]:
@@ -291,6 +296,9 @@ class _Nemesis:
             else:
                 delays_ns = [await asyncio.shield(delay_ns) for delay_ns in before]
                 await self._timetable.until_ns(planned.at_us * 1000 + max(delays_ns, default=0))
+            if self._is_part_of_ending(number) and (reason := await self._obstacle_to_ending(number)):
+                self._event("skip", turn, description=fault.name, reason=reason)
+                return
             if planned.requires_snapshot and not self._has_snapshot():
                 self._event("skip", turn, description=fault.name, reason="no snapshot was seen")
                 return
@@ -304,6 +312,39 @@ class _Nemesis:
             self._timetable.reach(end_of(number, planned))
             if not turn.late_ns.done():
                 turn.late_ns.set_result(0)
+            if number in self._endings:
+                self._endings[number].note_over(number)
+
+    async def _obstacle_to_ending(self, number: int) -> str:
+        """Wait for the turn of a fault of an ending, and return why it must be skipped, or ""."""
+        ending = self._endings[number]
+        await ending.await_turn(number)
+        if not self._observer.has_written_since(1):
+            return "no write had been acknowledged before it"
+        if ending.earlier:
+            kinds = [kind for fault in (*ending.earlier.values(), ending.planned) for kind in fault.kinds]
+            if reason := reason_to_spare_majority(kinds, self._cluster):
+                return f"it could have left no majority, and the run avoided {reason}"
+        return ending.called_off
+
+    def _ending_after(self, turn: _Turn) -> Ending | None:
+        """Return the ending that must begin before this fault is undone, if there is one."""
+        ending = self._endings.get(turn.number)
+        return ending if ending and ending.follows(turn.number) else None
+
+    async def _await_ending(self, turn: _Turn, called_off: str = "") -> None:
+        """If an ending follows a fault whose time is up, let it begin, or skip it for the reason `called_off`."""
+        if ending := self._ending_after(turn):
+            ending.called_off = ending.called_off or called_off
+            self._timetable.reach(end_of(turn.number, turn.planned))
+            await ending.await_beginning()
+
+    async def _heal_the_rest(self, turn: _Turn, minority: Sequence[int], stack: AsyncExitStack) -> bool:
+        """Start the reads of an ending that has begun, and return whether all else could be healed."""
+        others = [node for node in self._cluster.membership.voters if node not in minority]
+        stack.push_async_callback(_cancel, asyncio.ensure_future(self._observer.keep_reading(others)))
+        await self._timetable.until_ns(self._now_ns() + turn.planned.overlap_us * 1000)
+        return await self._endings[turn.number].heal_the_rest(self._cluster.driver.failover_time or 0)
 
     async def _carry_out(self, turn: _Turn) -> None:
         if isinstance(turn.fault, Storm):
@@ -330,6 +371,8 @@ class _Nemesis:
             return False
         began_ns, event = self._now_ns(), None
         nodes = turn.target if isinstance(turn.target, tuple) else self._cluster.nodes
+        if turn.planned.ending and not isinstance(turn.target, tuple):  # The others cannot take part in an election.
+            nodes = self._cluster.connected_majority() or self._cluster.running()
         if trigger.elsewhere:
             nodes = tuple(self._cluster.others(*self._outages.previous))
         try:
@@ -429,7 +472,8 @@ class _Nemesis:
         runner = StormRunner(storm, self._cluster, self._rng.child(f"fault/{turn.number}"), self._strike)
         injection = self._begin_enclosing(turn, is_handwritten=turn.planned.episode is None)
         try:
-            await runner.run(partial(self._timetable.until_end, turn.number, turn.planned, None))
+            until_end = partial(self._timetable.until_end, turn.number, turn.planned, None)
+            await runner.run(until_end, partial(self._await_ending, turn) if self._ending_after(turn) else None)
         finally:
             injection.complete(runner.effect())
             self._healed(turn, injection, None, rules=msgspec.to_builtins(runner.outcomes()))
@@ -458,6 +502,8 @@ class _Nemesis:
             return
         runner = RoundRunner(rounds, self._cluster, clients, self._begin_in_round, self._now_ns, objection)
         injection = self._begin_enclosing(turn, is_handwritten=not turn.planned.purpose)
+        if ending := self._ending_after(turn):
+            runner.end_with(partial(self._await_ending, turn), is_early=ending.planned.when is not None)
         try:
             await self._unless_stopped(partial(runner.run, turn.planned.duration_us / 1e6))
         finally:
@@ -499,6 +545,8 @@ class _Nemesis:
 
         Faults that must wait for healthy nodes choose in arrival order.
         """
+        if turn.planned.ending:
+            return choose_minority(turn.target, self._cluster, rng)
         planned = replace(turn.planned, target=turn.target)
         choose = partial(self._outages.choose, turn.number, planned, turn.fault, rng, deadline_ns)
         if turn.planned.over_budget and (turn.planned.when or turn.planned.ordered):
@@ -517,6 +565,8 @@ class _Nemesis:
         reason: str | None = None
         halt: dict[str, Any] = {}
         self._observer.before_injection(planned)
+        if planned.ending:
+            turn.evidence[ENDING] = True
         turn.hits_nothing = fault.kills_only and not any(map(self._observer.is_serving, targets))
         try:
             async with AsyncExitStack() as stack:
@@ -546,12 +596,15 @@ class _Nemesis:
                         turn.strike.has_begun = True
                     if turn.over is not None:
                         await turn.over.wait()
+                    elif planned.ending and not await self._heal_the_rest(turn, targets, stack):
+                        turn.evidence["ended_by"] = self._endings[number].called_off
                     elif event := await self._timetable.until_end(number, self._unless_stalled(planned), ending):
                         turn.evidence |= {"ended_by": event.text, **event.evidence}
                     elif planned.until is not None:
                         turn.evidence |= self._untested(turn, planned.until)
                         self._stalls_us[_series_of(planned)] = max(planned.duration_us, self._stall_us(planned))
                         self._note_stall(turn)
+                    await self._await_ending(turn)
                     halt = self._halt_evidence(number, fault, before)
                     if planned.ordered:
                         stack.callback(asyncio.get_running_loop().call_later(BLOCKED_S, self._unblock, turn).cancel)
@@ -672,6 +725,13 @@ async def _release(turn: _Turn, begun: asyncio.Event) -> None:
     with suppress(TimeoutError):
         await asyncio.wait_for(begun.wait(), None if turn.fault.kills_only else HOLD_S)
     await turn.trigger.aclose()
+
+
+async def _cancel(task: asyncio.Future[None]) -> None:
+    """End a task, and raise its exception if it has failed before."""
+    await cancel_and_wait([task])
+    if not task.cancelled():
+        task.result()
 
 
 async def _completed(task: asyncio.Future[None]) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.round_runner import RoundClients
 from seatrial.harness.faults.rounds import Rounds
@@ -21,6 +23,9 @@ class Observer:
 
     def before_injection(self, fault: PlannedFault) -> None:
         """React to a fault that is about to begin."""
+
+    async def keep_reading(self, nodes: Sequence[int]) -> None:
+        """Read from these nodes more often than an election can time out, until cancelled."""
 
     def is_serving(self, node: int) -> bool:
         """Return false if the node is known to have served no requests recently."""

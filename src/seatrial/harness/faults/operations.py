@@ -143,14 +143,14 @@ class TransferLeadership(Fault):
     takes_out: ClassVar[bool] = False
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
     every_ms: Period = 1000
-    to_stopped: bool = False  # Choose a successor that does not run, so that the transfer cannot complete.
+    to_stopped: bool = False  # Choose a successor that is stopped or cut off, so that the transfer cannot complete.
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
         return {"every_ms": rng.choice((100, 500, 2000))}
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
-        effect = Effect(description=f"transfer the leadership{' to a stopped node' if self.to_stopped else ''}")
+        effect = Effect(description=f"transfer the leadership{' to a node that is away' if self.to_stopped else ''}")
 
         async def transfer() -> None:
             group, leader, running = await choose_group(cluster, rng, LEADER_TIMEOUT_S)
@@ -162,8 +162,9 @@ class TransferLeadership(Fault):
 
         async def transfer_to_stopped() -> None:
             _, leader, _ = await choose_group(cluster, rng, LEADER_TIMEOUT_S)
-            if not (stopped := sorted(set(cluster.membership.voters).difference(cluster.running()))):
-                raise ClusterError("every node is running")
+            present = cluster.connected_majority() or cluster.running()
+            if not (stopped := [node for node in cluster.membership.voters if node not in present]):
+                raise ClusterError("every node is running and connected")
             await cluster.operate("transfer_leadership", leader, rng.choice(stopped))
             effect.counted["transfers_begun"] += 1
 

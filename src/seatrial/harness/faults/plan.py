@@ -58,6 +58,8 @@ class Load(StrEnum):
     SERVED_SINGLE_WRITES = "served-single-writes"  # The same, and each write gets a key of its own.
     BACKLOG = "backlog"  # They send rapidly until the fault's `until` has counted its writes, and rest until it ends.
     BACKLOG_THEN_QUIET = "backlog-then-quiet"  # They also rest while its target catches up.
+    # The same, but the target gets a second fault. If it stays behind, it gets a read and then one write, as in rounds.
+    RELAPSE = "relapse"
     COHORT = "cohort"  # They have changed and read many objects before it, and may be idle during it.
     ONE_KEY = "one-key"  # They read and write a single key through every node, so that a repeated write shows.
     LARGE_VALUE = "large-value"  # They send throughout. One large value is written before, and read afterwards.
@@ -65,7 +67,8 @@ class Load(StrEnum):
 
 CHECKLIST_PURPOSE = "checklist"
 LARGE_VALUE_BYTES = 2 << 20
-BACKLOGS = (Load.BACKLOG, Load.BACKLOG_THEN_QUIET)
+BACKLOGS = (Load.BACKLOG, Load.BACKLOG_THEN_QUIET, Load.RELAPSE)
+QUIET_LOADS = (Load.BACKLOG_THEN_QUIET, Load.RELAPSE, Load.QUIET_RECOVERY)  # No write may follow such an episode.
 SERVED_LOADS = (Load.SERVED, Load.SERVED_SINGLE_WRITES)  # A majority must acknowledge writes during such an episode.
 
 
@@ -91,6 +94,10 @@ class PlannedFault:
         assumes_survival: Whether the fault is skipped if it would leave no majority, and the system or a checker may
             need one. The planner sets this where it exceeds the budget without having been asked to.
         requires_snapshot: Whether the fault is skipped unless a log line or a file of some node shows a snapshot.
+        ending: Whether the fault keeps a minority away while the rest of its episode is healed. It begins before the
+            episode's last faults end, and hits the largest minority that has its target. Its duration and its `until`
+            count from the end of all other faults. The clients then read frequently, and a write must succeed.
+        overlap_us: The time for which the episode's last faults remain after its `ending` has begun.
     """
 
     at_us: int
@@ -110,6 +117,8 @@ class PlannedFault:
     required: bool = False
     assumes_survival: bool = False
     requires_snapshot: bool = False
+    ending: bool = False
+    overlap_us: int = 0
 
     def __post_init__(self) -> None:
         if isinstance(self.kind, str):  # `by_name` reports any other type
@@ -180,6 +189,8 @@ class PlannedFault:
             **({"required": True} if self.required else {}),
             **({"assumes_survival": True} if self.assumes_survival else {}),
             **({"requires_snapshot": True} if self.requires_snapshot else {}),
+            **({"ending": True} if self.ending else {}),
+            **({"overlap_us": self.overlap_us} if self.overlap_us else {}),
         }
 
 
@@ -227,6 +238,16 @@ class FaultPlan:
             end_us = max(end_us, fault.at_us + fault.duration_us)
         return episodes
 
+    def without_endings(self) -> FaultPlan:
+        """Return the plan without each fault that has the key `ending`, and without the later ones of its episode."""
+        kept, ended = [], set()
+        for fault in self.faults:
+            if fault.ending:
+                ended.add(fault.episode)
+            if fault.episode not in ended:
+                kept.append(fault)
+        return FaultPlan(tuple(kept))
+
     @property
     def is_from_catalogue(self) -> bool:
         """Whether the plan includes episodes from the catalogue. Only their faults have an episode name."""
@@ -248,7 +269,22 @@ class FaultPlan:
     def from_data(cls, data: Iterable[Mapping[str, Any]]) -> Self:
         """Parse a plan. Raises ValueError that names the fault and its problem."""
         faults = [_read(number, raw) for number, raw in enumerate(data)]
-        return cls(tuple(sorted(faults, key=lambda fault: fault.at_us)))
+        plan = cls(tuple(sorted(faults, key=lambda fault: fault.at_us)))
+        _require_sound_endings(plan)
+        return plan
+
+
+def _require_sound_endings(plan: FaultPlan) -> None:
+    endings = [fault for fault in plan.faults if fault.ending]
+    if endings and not plan.episodes():
+        raise ValueError("the key `ending` requires that each fault of the plan has an `episode` and `ordered = true`")
+    if len({fault.episode for fault in endings}) < len(endings):
+        raise ValueError("only one fault of an episode can have the key `ending`")
+    for fault in endings:
+        if not fault.has(Trait.OUTAGE):
+            raise ValueError(
+                f"{fault.kind} keeps no node away, so it cannot be an `ending`; use kill, pause or isolate"
+            )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -388,12 +424,12 @@ def _read(number: int, raw: Mapping[str, Any]) -> PlannedFault:
         raise ValueError(f"{where} needs {', '.join(missing)}: {dict(raw)!r}")
     try:
         target = _target(raw["target"])
-        for key in ("at_us", "duration_us"):
-            if type(raw[key]) is not int or raw[key] < 0:
+        for key in ("at_us", "duration_us", "overlap_us"):
+            if key in raw and (type(raw[key]) is not int or raw[key] < 0):
                 raise ValueError(f"{key} must be a whole number of microseconds, not {raw[key]!r}")
         if not isinstance(raw.get("settings", {}), Mapping):
             raise ValueError(f"settings must be a table, not {raw['settings']!r}")
-        for key in ("over_budget", "ordered", "required", "assumes_survival", "requires_snapshot"):
+        for key in ("over_budget", "ordered", "required", "assumes_survival", "requires_snapshot", "ending"):
             if not isinstance(raw.get(key, False), bool):
                 raise ValueError(f"{key} must be true or false, not {raw[key]!r}")
         for key in ("episode", "flood"):

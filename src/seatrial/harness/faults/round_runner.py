@@ -18,6 +18,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.base import Fault
+from seatrial.harness.faults.ending import AwaitEnding
 from seatrial.harness.faults.episodes import WITHOUT_MAJORITY_US
 from seatrial.harness.faults.network import Partition, Reorder
 from seatrial.harness.faults.rounds import (
@@ -116,6 +117,12 @@ class RoundRunner:
         self._cuts: list[ActiveFault] = []
         self._removals: dict[int, ActiveFault] = {}  # by node
         self._killed: tuple[int, ActiveFault] | None = None
+        self._await_ending: AwaitEnding | None = None
+        self._ends_early = False
+
+    def end_with(self, await_ending: AwaitEnding, *, is_early: bool) -> None:
+        """Replace the last heal by an ending. If it `is_early`, it begins before the last round has its leader."""
+        self._await_ending, self._ends_early = await_ending, is_early
 
     async def run(self, duration_s: float) -> None:
         """Play the rounds that can begin within this time. However it ends, all their faults are then undone."""
@@ -140,10 +147,15 @@ class RoundRunner:
                 break
             self._number += 1
             if not await self._play(planned, record):
+                if self._await_ending is not None:
+                    await self._await_ending("the replicas had not converged")
                 return
             leaderless = 0 if record.served else leaderless + 1
             if leaderless == self._rounds.leaderless_max:
                 break
+        if self._await_ending is not None:
+            await self._await_ending("")
+            return
         await _end(self._begun)
         await self._clients.settle()
 
@@ -165,6 +177,9 @@ class RoundRunner:
         await self._strand(planned.stranded, statuses)
         if planned.shape is Shape.HEALED and self._killed is None and not await self._clients.settle():
             return False
+        if self._ends_early and record is self.played[-1]:
+            record.outcome = RoundOutcome.FAULT_MISSING if record.obstacle else RoundOutcome.TOOK_PLACE
+            return True
         outcome = RoundOutcome.NO_LEADER
         killed_before = self._killed
         if planned.changing_fault is not None:

@@ -13,6 +13,7 @@ import asyncio
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -23,6 +24,7 @@ from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import Effect, Fault, log_uniform
+from seatrial.harness.faults.ending import AwaitEnding
 from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import Aim, Reaction, RuleOutcome, Step, Storm, Struck
@@ -41,6 +43,7 @@ ESCALATION: Final = 1.5  # If an outage was ended before it caused an election, 
 RELIEF_FAILOVERS: Final = 1.5  # If a pause has brought no write for this long, all faults end, including the slowdowns.
 DEAD_FAILOVERS: Final = 3.0  # If no write follows for this long either, the storm ends.
 SCRIPT_TAIL_FAILOVERS: Final = 0.5  # A script ends this long after its last step, once its outages are over.
+LAST_OUTAGE_FAILOVERS: Final = 3.0  # Before an ending, a storm waits this long for its next outage of a leader.
 # A rule may start this many faults at once, and regains one in each `REFILL_FAILOVERS`.
 # Otherwise its own faults could feed it.
 BURST: Final = 3
@@ -132,7 +135,7 @@ class StormRunner:
         self._rules = [_Rule(reaction, rng.child(f"rule {n}")) for n, reaction in enumerate(storm.reactions)]
         self._step_outcomes = [RuleOutcome(injected=0) for _ in storm.script]
         self._kinds = list(dict.fromkeys(rule.kind for rule in storm.rules))
-        self._reason_to_spare_majority = _reason_to_spare_majority(self._kinds, cluster)
+        self._reason_to_spare_majority = reason_to_spare_majority(self._kinds, cluster)
         self._has_effective_fault = False
         self._loop = asyncio.get_running_loop()
         self._began_at = self._committed_at = self._loop.time()
@@ -141,6 +144,8 @@ class StormRunner:
         self._has_relieved_stall = False  # since the last election or commit
         self._is_dead = asyncio.Event()
         self._is_script_over = asyncio.Event()
+        self._has_ending = False
+        self._has_lost_leader = asyncio.Event()
         self._progressed_at = self._loop.time()  # the time of the last election or commit
         self._healed_at = -math.inf
         self._is_over = False
@@ -162,8 +167,9 @@ class StormRunner:
     def _circle(self) -> list[int]:
         return _circle_from(self._first_leader, self._members)
 
-    async def run(self, until_end: Callable[[], Awaitable[object]]) -> None:
+    async def run(self, until_end: Callable[[], Awaitable[object]], await_ending: AwaitEnding | None = None) -> None:
         """React to cues until `until_end` returns or the cluster is dead, and then undo all faults."""
+        self._has_ending = await_ending is not None
         try:
             async with self._cluster.watching_nodes(SILENCE_FAILOVERS * self._failover_s):
                 with self._cluster.cues.listening(self._on_cue):
@@ -174,6 +180,8 @@ class StormRunner:
                             self._loop.call_soon(self._tick, rule)
                     self._relieve_stall()
                     await self._until_dead_or(until_end)
+                    if await_ending is not None:
+                        await self._lead_into(await_ending)
         finally:
             self._is_over = True
             self._script.cancel()
@@ -190,6 +198,18 @@ class StormRunner:
                 wait.result()
         finally:
             await cancel_and_wait(waits)
+
+    async def _lead_into(self, await_ending: AwaitEnding) -> None:
+        """Start no fault after the next outage of a leader, which is a moment that a script can repeat."""
+        if self._is_dead.is_set():
+            await await_ending("the storm had left a cluster that accepted no write")
+            return
+        if self._storm.reactions:
+            self._has_lost_leader.clear()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._has_lost_leader.wait(), LAST_OUTAGE_FAILOVERS * self._failover_s)
+        self._is_over = True
+        await await_ending("")
 
     def effect(self) -> Effect:
         """Return the storm's evidence: its counts of faults, elections and commits, and whether it took effect."""
@@ -334,10 +354,10 @@ class StormRunner:
             occurrence = _Occurrence(cue, cue_at, previous_at=cue_at if step.wait_ms[0] else -math.inf)
             self._start(self._strike_of(step, occurrence, fault, nodes, step.duration_ms), outcome)
         if self._script.is_finished and not self._storm.reactions:
-            self._loop.call_later(SCRIPT_TAIL_FAILOVERS * self._failover_s, self._end_script)
+            self._loop.call_later(0 if self._has_ending else SCRIPT_TAIL_FAILOVERS * self._failover_s, self._end_script)
 
     def _end_script(self) -> None:
-        if not self._outages():
+        if not self._outages() or self._has_ending:
             self._is_script_over.set()
         elif not self._is_over:
             self._loop.call_later(STALL_CHECK_FAILOVERS * self._failover_s, self._end_script)
@@ -345,7 +365,7 @@ class StormRunner:
     def _reconsider_majority(self) -> None:
         """Stop sparing the majority if the reason is gone. The nodes may store their first data during the storm."""
         if self._reason_to_spare_majority:
-            self._reason_to_spare_majority = _reason_to_spare_majority(self._kinds, self._cluster)
+            self._reason_to_spare_majority = reason_to_spare_majority(self._kinds, self._cluster)
 
     def _obstacle(self, fault: Fault, nodes: tuple[int, ...], cue: Cue) -> str:
         """Return why the fault may not hit these nodes now, or "" if it may."""
@@ -409,6 +429,8 @@ class StormRunner:
         """Inject a fault in the background and schedule its end. For an outage, also schedule a majority check."""
         self._active.append(strike)
         self._last_strike = strike
+        if strike.record.ended_term_ms is not None:
+            self._has_lost_leader.set()
         self._loop.call_later(strike.record.step.duration_ms / 1000, strike.end)
         self._tasks.append(asyncio.ensure_future(self._execute(strike, outcome)))
         failovers_without_majority_max = self._storm.standstill
@@ -515,7 +537,7 @@ class StormRunner:
             self._on_cue(Cue(CueKind.RECOVERY, node, f"was back after a {strike.fault.name}"))
 
 
-def _reason_to_spare_majority(kinds: Sequence[str], cluster: Cluster) -> str:
+def reason_to_spare_majority(kinds: Sequence[str], cluster: Cluster) -> str:
     """Return why these kinds of fault must not hit a majority of this cluster, or "" if they may."""
     for kind in kinds:
         if reason := cluster.survival.objection(by_name(kind).traits):

@@ -1,4 +1,4 @@
-"""Sends single reads and exact numbers of writes to one node, while the workload's own clients are silent.
+"""Sends reads and exact numbers of writes to one node, apart from the workload's own clients.
 
 Invariant: each request is in the history, and each write has a key of its own, so no later one hides its loss.
 """
@@ -42,11 +42,21 @@ class ExactWrites:
 
     async def read(self, node: int | None) -> Completion:
         """Read the key that was written last, which a new leader is the most likely to lack."""
-        registers = self._workload.registers
         client = self._new_client(self._reader)
         try:
-            read = Request("read", registers.last_written_key or registers.keys[0], node=self._address(node))
-            return await attempt(client, read, self._record, self._record.new_client())
+            return await attempt(client, self._read_request(node), self._record, self._record.new_client())
+        finally:
+            await client.close()
+
+    async def keep_reading(self, node: int, gap_s: float) -> None:
+        """Repeat such a read over one connection until cancelled, with a pause after each."""
+        client = self._new_client(self._reader)
+        try:
+            while True:
+                completion = await attempt(client, self._read_request(node), self._record, self._record.new_client())
+                if completion.type is OpType.INFO:
+                    await client.reconnect()
+                await asyncio.sleep(gap_s)
         finally:
             await client.close()
 
@@ -96,6 +106,10 @@ class ExactWrites:
         for task in self._waiting:
             if not task.cancelled():
                 task.result()
+
+    def _read_request(self, node: int | None) -> Request:
+        registers = self._workload.registers
+        return Request("read", registers.last_written_key or registers.keys[0], node=self._address(node))
 
     def _address(self, node: int | None) -> int | None:
         """Return the node, unless the client chooses its nodes itself."""

@@ -128,7 +128,8 @@ class LoadShape:
         is_storm_event = event.id in self.storm_loads
         if self._storm is not None and not is_storm_event:
             self.handovers.on_fault(event)
-            return
+            if event.id not in self._loaded:  # An ending outlasts its storm.
+                return
         if is_storm_event:
             self._storm = event.id if event.type == "inject" else None
             self.handovers.is_active = self._storm is not None

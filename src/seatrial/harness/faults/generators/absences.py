@@ -1,8 +1,8 @@
 """Generates absences, in which one node misses a backlog of writes, stays away, and then has to catch up.
 
 The backlog and the time away span orders of magnitude, so that they cross the limits for which a system has no option.
-Independently, the other nodes may run an operation meanwhile, the clients may stay quiet after the return, and another
-fault may interrupt the recovery.
+Independently, the other nodes may run an operation meanwhile, the clients may stay quiet after the return, and a second
+fault may hit the recovery. No write follows that fault, because it could repair the damage.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from seatrial.env import Rng
-from seatrial.harness.faults.base import log_uniform
+from seatrial.fault_traits import Trait
+from seatrial.harness.faults.base import causes_io_errors, log_uniform
 from seatrial.harness.faults.episodes import (
     ARMED_US,
     FAILOVERS,
@@ -27,7 +28,7 @@ from seatrial.harness.faults.episodes import (
     without_delivery,
 )
 from seatrial.harness.faults.operations import Maintenance
-from seatrial.harness.faults.plan import SECOND_US, Load, PlannedFault
+from seatrial.harness.faults.plan import SECOND_US, Choice, Load, PlannedFault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import Trigger
@@ -41,12 +42,14 @@ AWAY_SKEW: Final = 4  # The cost of an absence grows with its length, so each or
 OPERATION_CHANCE: Final = 0.75
 QUIET_CHANCE: Final = 0.5
 RELAPSE_CHANCE: Final = 0.5
-RELAPSE_OF_LEADER_CHANCE: Final = 0.3
+RELAPSE_OF_LEADER_CHANCE: Final = 0.2
+BROADEST_CHANCE: Final = 0.5  # A recovery may make too few calls for a fault that waits for a later one.
 # These times are in failover times.
 DRAINED: Final = 0.2  # from the last write of the backlog until the requests in flight have ended
 AWAY_MIN: Final = 0.4
 RELAPSE_AFTER: Final = (0.002, 0.4)
 RELAPSE_FOR: Final = (0.005, 0.5)
+HINDRANCE_FOR: Final = (0.2, 1.0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,6 +64,8 @@ class Extent:
 
 ANY_EXTENT: Final = Extent()
 LAPSE: Final = Extent(writes=(8, 40), away_us_max=0, operation_chance=1, relapse_chance=0)
+# This backlog exceeds the small limits that a search sets, so the node often needs a snapshot.
+RELAPSE: Final = Extent(writes=(40, 160), away_us_max=0, relapse_chance=1)
 
 
 def draw_lapse(scope: Scope, rng: Rng) -> Episode | None:
@@ -73,6 +78,11 @@ def draw_lapse(scope: Scope, rng: Rng) -> Episode | None:
     if untargeted(scope.choices, is_crash):
         scope = replace(scope, choices=[choice for choice in scope.choices if not is_cut(choice)])
     return draw_absence(scope, rng, LAPSE)
+
+
+def draw_relapse(scope: Scope, rng: Rng) -> Episode | None:
+    """Return a brief absence whose recovery always gets a second fault."""
+    return draw_absence(scope, rng, RELAPSE)
 
 
 def draw_absence(scope: Scope, rng: Rng, extent: Extent = ANY_EXTENT) -> Episode | None:
@@ -94,18 +104,43 @@ def draw_absence(scope: Scope, rng: Rng, extent: Extent = ANY_EXTENT) -> Episode
         when = Trigger(writes=writes, delay_us=drained_us, within_us=backlog_us_max, otherwise="inject")
         faults.insert(0, _operation(rng.choice(operations), node, when, setting, rng))
     if rng.chance(extent.relapse_chance):
-        faults.append(relapse(node, end_us(faults), scope, rng))
+        return Episode(name=NAME, faults=[*faults, _relapse(node, end_us(faults), scope, rng)], load=Load.RELAPSE)
     return Episode(name=NAME, faults=faults, load=Load.BACKLOG_THEN_QUIET if rng.chance(QUIET_CHANCE) else Load.BACKLOG)
 
 
-def relapse(node: int, back_us: int, scope: Scope, rng: Rng) -> PlannedFault:
-    """Plan a brief outage of a node that has returned at `back_us`, or of the leader from which it catches up."""
+def _relapse(node: int, back_us: int, scope: Scope, rng: Rng) -> PlannedFault:
+    """Plan a brief fault of a node that has returned at `back_us`, or of the leader from which it catches up."""
     failover_us = scope.setting.failover_us
     hits_leader = scope.setting.tells_leader and rng.chance(RELAPSE_OF_LEADER_CHANCE)
-    at_us = back_us + 1 + round(failover_us * log_uniform(RELAPSE_AFTER, rng))
-    duration_us = 1 + round(failover_us * log_uniform(RELAPSE_FOR, rng))
     target = Target.LEADER if hits_leader else (node,)
-    return beyond_budget(_outage(rng.choice(_outages(scope)), target, at_us, duration_us, rng))
+    kind = rng.choice(rng.choice(_faults_of_one_node(scope)))
+    fault = by_name(kind)
+    if Trait.OUTAGE in fault.traits or Trait.STOPS_PROCESS in fault.traits:  # It interrupts the recovery at one point.
+        at_us = back_us + 1 + round(failover_us * log_uniform(RELAPSE_AFTER, rng))
+        duration_us = 1 + round(failover_us * log_uniform(RELAPSE_FOR, rng))
+        return beyond_budget(_outage(kind, target, at_us, duration_us, rng))
+    # Any other fault matters only while the node is at work, which may be over within moments.
+    duration_us = round(failover_us * log_uniform(HINDRANCE_FOR, rng))
+    settings = {**fault.draw(rng), **(fault.broadest if rng.chance(BROADEST_CHANCE) else {})}
+    planned = PlannedFault(at_us=back_us + 1, duration_us=duration_us, kind=kind, target=target, settings=settings)
+    return beyond_budget(planned)
+
+
+def _faults_of_one_node(scope: Scope) -> list[list[str]]:
+    """Return the requested faults that can hit one node, in equally likely groups: outages, I/O errors and the rest."""
+
+    def suits(choice: Choice) -> bool:
+        fault = by_name(choice.kind)
+        needs_clients = fault.needs in ("clients", "invalid-requests")  # They are idle.
+        # A node that loses its data or its membership starts a new recovery, which other episodes test.
+        is_lasting = choice.has(Trait.ERASES_DATA) or fault.needs == "membership"
+        return Target.ONE in fault.targets and not (needs_clients or is_lasting)
+
+    kinds = untargeted(scope.choices, suits)
+    outages = [kind for kind in kinds if Trait.OUTAGE in by_name(kind).traits]
+    errors = [kind for kind in kinds if causes_io_errors(by_name(kind))]
+    others = [kind for kind in kinds if kind not in (*outages, *errors)]
+    return [group for group in (outages, errors, others) if group]
 
 
 def _outages(scope: Scope) -> list[str]:

@@ -40,7 +40,6 @@ WITNESS: Final = "witness"
 PROMOTION: Final = "promotion"
 WRITES: Final = 10  # before a fault, and again during it
 PATIENCE_US: Final = 15 * SECOND_US  # for writes that the system has not promised
-MARGIN: Final = 1.1
 DOWN_US: Final = 200_000
 SLOW_US: Final = 300_000  # No sync ends in this time before a power failure.
 FEW_WRITES: Final = 200
@@ -250,7 +249,7 @@ def leaders_killed(scope: Scope) -> list[Episode]:
 def _wait_for_successor(scope: Scope) -> tuple[int, Load]:
     """Return the longest outage of a leader in a quick series, and the load. If a stall is a bug, both can show it."""
     if scope.setting.majority_wait_us:
-        return _judged_outage_us(scope), Load.SERVED_SINGLE_WRITES
+        return scope.setting.judged_outage_us, Load.SERVED_SINGLE_WRITES
     return _patience_us(scope), Load.SINGLE_WRITES
 
 
@@ -431,7 +430,7 @@ def _outages(scope: Scope, kind: str, targets: Sequence[Nodes]) -> list[Episode]
     setting = scope.setting
     wait_us, load = _patience_us(scope), Load.STEADY
     if setting.majority_wait_us:
-        wait_us, load = _judged_outage_us(scope), Load.SERVED
+        wait_us, load = scope.setting.judged_outage_us, Load.SERVED
     first, *others = (_outage(scope, kind, target, wait_us) for target in targets)
     return [Episode(faults=[fault], load=load) for fault in (_after_writes(scope, first), *others)]
 
@@ -473,14 +472,9 @@ def _patience_us(scope: Scope) -> int:
     return max(PATIENCE_US, FAILOVERS * scope.setting.failover_us)
 
 
-def _judged_outage_us(scope: Scope) -> int:
-    """Return the time after which a majority that has not served has stalled."""
-    return round(MARGIN * scope.setting.majority_wait_us) + scope.setting.failover_us
-
-
 def _second_outage_us(scope: Scope) -> int:
     """Return the wait for writes that need a node which has returned. A stall shows that it has not caught up."""
-    return _judged_outage_us(scope) if scope.setting.majority_wait_us else _patience_us(scope)
+    return scope.setting.judged_outage_us if scope.setting.majority_wait_us else _patience_us(scope)
 
 
 def _follower(scope: Scope) -> Nodes:

@@ -10,12 +10,19 @@ from seatrial.harness.faults.rounds import PlayedRound, RoundOutcome, Sent, Shap
 from seatrial.text.wording import node_names, plural
 
 
-def told_rounds(played: Sequence[PlayedRound], until_ns: float, healed_ns: float = math.inf) -> tuple[str, ...]:
-    """Return a numbered line for each round that had begun by a time, and one for the last heal if it came before."""
+def told_rounds(
+    played: Sequence[PlayedRound], until_ns: float, healed_ns: float = math.inf, ending: Sequence[str] = ()
+) -> tuple[str, ...]:
+    """Return a numbered line for each round that had begun by a time, and one for the last heal if it came before.
+
+    `ending` describes the faults that followed the rounds without a heal.
+    """
     begun = [one for one in played if one.outcome is not RoundOutcome.NOT_REACHED and one.time_ns <= until_ns]
     start = PlayedRound(outcome=RoundOutcome.TOOK_PLACE)
     lines = [" ".join(_sentences(one, previous)) for previous, one in pairwise([start, *begun])]
-    if begun and begun[-1].shape is not Shape.HEALED and healed_ns < until_ns:
+    if begun and ending:
+        lines += [f"{text[0].upper()}{text[1:]}." for text in ending]
+    elif begun and begun[-1].shape is not Shape.HEALED and healed_ns < until_ns:
         lines.append("Connect all nodes.")
     return tuple(f"{number}. {line or 'Wait.'}" for number, line in enumerate(lines, start=1))
 

@@ -105,8 +105,6 @@ def _story_of(
         *_changes_of_object(problem, evidence.history, end_ns),
         *(_step_of_problem(other) for other in others if _seen_ns(other) < end_ns),
     ]
-    has_only_rounds = all(span.injected.round is not None for span in earlier)
-    healed_ns = max((span.end_ns for span in spans), default=math.inf)
     return Story(
         signature=problem.signature,
         node=onset.node,
@@ -115,9 +113,19 @@ def _story_of(
         harm_ns=onset.wrong.response.time_ns if onset.wrong else problem.time_ns,
         steps=tuple(sorted(steps, key=lambda step: step.time_ns)),
         omitted_faults=len(earlier) - len(told),
-        rounds=told_rounds(played_in(evidence.faults), end_ns, healed_ns) if has_only_rounds else (),
+        rounds=_rounds_of(evidence, spans, end_ns),
         seen_ns=None if end_ns == math.inf else int(end_ns),
     )
+
+
+def _rounds_of(evidence: Evidence, spans: Sequence[FaultSpan], end_ns: float) -> tuple[str, ...]:
+    """Return a line for each round until a time and for their ending, or none if there were other faults."""
+    others = [span for span in spans if span.begin_ns <= end_ns and span.injected.round is None]
+    if others and not others[0].injected.is_ending:
+        return ()
+    healed_ns = max((span.end_ns for span in spans), default=math.inf)
+    ending = [_step_of_fault(span, end_ns, evidence.history).text for span in others]
+    return told_rounds(played_in(evidence.faults), end_ns, healed_ns, ending)
 
 
 def _nearest_changes(elections: Sequence[Election], truncations: Sequence[Step], focus_ns: int) -> list[Step]:
@@ -207,6 +215,8 @@ def _step_of_fault(span: FaultSpan, end_ns: float, evidence: Evidence, *, names_
             text += f" during {' and '.join(interrupted)}"
     elif trigger := (event.evidence or {}).get("trigger"):
         text += f", after {trigger}"
+    if event.is_ending:
+        text = f"keep {node_names(event.targets)} away, and heal all other nodes: {text}"
     if names_members:
         text += f" ({evidence.members_at(event.time_ns).describe()})"
     return Step(time_ns=span.begin_ns, text=text, fault=event.id, end_ns=span.healed.time_ns if span.healed else None)

@@ -17,6 +17,7 @@ from typing import Final
 from seatrial.env import Rng
 from seatrial.harness.faults.catalogue import GENERATORS, MIXED, Generator
 from seatrial.harness.faults.episodes import Episode, Scope
+from seatrial.harness.faults.generators.endings import with_endings
 from seatrial.harness.faults.generators.member_changes import MemberChanges, without_changes
 from seatrial.harness.faults.generators.storms import LEFT_FAILOVERS_MIN, LEFT_US_MIN
 from seatrial.harness.faults.machine import PowerFailure
@@ -77,7 +78,7 @@ def draw_episodes(scope: Scope, turn: Turn, rng: Rng, *, needs_every_fault: bool
             episodes += members.next_episodes(
                 partial(MIXED.draw, rng=rng.child("lacking")), Scope([choice], scope.setting)
             )
-    return episodes
+    return with_endings(episodes, scope, rng)
 
 
 def due_faults(order: Sequence[Choice], number: int, size: int) -> list[Choice]:

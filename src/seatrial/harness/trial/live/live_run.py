@@ -8,7 +8,7 @@ Invariant: an observation is added to `collected` when it is made, so it counts 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from typing import Final
@@ -35,12 +35,15 @@ from seatrial.harness.trial.live.leader_probe import probe_write
 from seatrial.harness.trial.live.round_clients import LiveRoundClients
 from seatrial.harness.trial.live.serving import SILENT_S, drained, require_writes
 from seatrial.harness.trial.live.stall_watch import StallWatch
+from seatrial.harness.workloads.exact_writes import ExactWrites
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.runner import run_one, run_workload
 from seatrial.history import FaultEvent, Op, OpType
+from seatrial.lifetimes.cancellation import finish_all
 
 LAST_WRITE_ATTEMPTS: Final = 5
 SLOW_WRITES: Final = 500
+READS_PER_FAILOVER: Final = 8  # An election times out after about a third of a failover.
 ANNOUNCE_AFTER_S: Final = 5.0
 DISCONNECT_AFTER_S: Final = 1.0  # A longer check may be waiting for a worker that an idle connection occupies.
 
@@ -67,6 +70,7 @@ class LiveRun(Observer):
         self._warm_at = self._now()
         self._has_large_values = False
         self._must_serve = False  # during the current episode
+        self._must_settle = False  # after it
         self.is_offering_large_value = False  # That has its own deadlines, which may exceed the trial's.
         self._has_large_value = False  # whether the current episode has one to read back
         self._faults_to_serve: list[int] = []
@@ -121,7 +125,7 @@ class LiveRun(Observer):
         if event.type == "heal" and self._do_checks_follow and not collected.is_episode_unchecked:
             self.checks.plan(When.EPISODE)
         self._stop_if_state_is_unknown(event)
-        if event.type == "inject" and self._must_serve:
+        if event.type == "inject" and (self._must_serve or event.is_ending):
             self._faults_to_serve.append(event.id)
             limit_s = limit_of(self.run.timeout, self.cluster.driver.failover_time) + collected.holds_s
             collected.note_majority(MajorityRecord(faults=tuple(self._faults_to_serve), limit_s=limit_s))
@@ -161,6 +165,14 @@ class LiveRun(Observer):
             directed += [(workload.prefix, node) for node in 2 * nodes if node is not None]
         self.collected.shape.directed = directed
 
+    async def keep_reading(self, nodes: Sequence[int]) -> None:
+        run, failover_s = self.run, self.collected.shape.failover_s
+        for workload in auditable(run.workloads)[:1]:
+            rng = run.rng.child(f"reads {len(self.collected.faults)}")
+            requests = ExactWrites(workload, run.endpoints, self.collected.recorder, rng, failover_s)
+            with self.collected.stopping_at_bad_extension():
+                await finish_all(requests.keep_reading(node, failover_s / READS_PER_FAILOVER) for node in nodes)
+
     def is_serving(self, node: int) -> bool:
         return self.collected.activity.is_serving(node, self.collected.recorder.now_ns())
 
@@ -174,10 +186,13 @@ class LiveRun(Observer):
         self.collected.shape.keep_sending_during(number)
 
     def clients_for(self, rounds: Rounds) -> LiveRoundClients | None:
+        return self._round_clients(rounds.failover_ms / 1000)
+
+    def _round_clients(self, failover_s: float) -> LiveRoundClients | None:
         registers = auditable(self.run.workloads)
         if not registers:
             return None
-        return LiveRoundClients(self.run, self.checks.replicas, registers[0], rounds.failover_ms / 1000)
+        return LiveRoundClients(self.run, self.checks.replicas, registers[0], failover_s)
 
     # -- episodes
 
@@ -207,6 +222,7 @@ class LiveRun(Observer):
         self._do_checks_follow = self._stops_load
         checks.reads.are_all_due = first.load is Load.READ_BACK
         self._must_serve = first.load in SERVED_LOADS
+        self._must_settle = first.load is Load.RELAPSE
         writes_to_minority = first.flood or (first.load is Load.SINGLE_WRITES and first.has(Trait.CUTS_LINKS))
         if writes_to_minority and first.purpose == CHECKLIST_PURPOSE:  # The item is about each of these writes.
             for workload in auditable(self.run.workloads):
@@ -295,6 +311,9 @@ class LiveRun(Observer):
         await self.contention.wait_for_volleys()
         healed_ns = self.collected.recorder.now_ns()
         self.retire_keys()
+        if self._must_settle and (clients := self._round_clients(self.collected.shape.failover_s)):
+            with self.collected.stopping_at_bad_extension():
+                await clients.settle()
         # Clients that are sending continue until the outage is over, because it could not be measured without them.
         if not self.collected.shape.is_quiet(self._now()):
             with self._announced_if_long("waiting for recovery"):

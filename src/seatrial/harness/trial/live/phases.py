@@ -439,8 +439,8 @@ def _extension_s(trial: Trial) -> float:
     episodes = len({fault.episode for fault in faults})
     usual_s = max(LATE_S_MAX * min(episodes, LATE_EPISODES_MAX), LATE_S_MAX, trial.duration_s * LATE_DURATIONS_MAX)
     waiting = [fault for fault in faults if fault.snapshot_wait]
-    rounds_us = sum(fault.duration_us for fault in faults if fault.kind == ROUNDS)
-    return usual_s + (max(map(latest_end_us, waiting), default=0) + rounds_us) / 1e6
+    limits_us = sum(fault.duration_us for fault in faults if fault.kind == ROUNDS or fault.ending)
+    return usual_s + (max(map(latest_end_us, waiting), default=0) + limits_us) / 1e6
 
 
 async def _end_early(violation: Awaitable[str], collected: Collected) -> None:

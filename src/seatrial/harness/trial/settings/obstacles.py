@@ -64,7 +64,7 @@ def _obstacles_to_written_plan(prepared: Prepared) -> Iterator[str]:
 
 
 def _unmet_needs_of_rounds(fault: PlannedFault, prepared: Prepared) -> Iterator[str]:
-    trial, driver, plan = prepared.trial, prepared.driver, prepared.plan
+    trial, driver, plan = prepared.trial, prepared.driver, prepared.plan.without_endings()
     if _nodes_of(prepared) < Rounds.nodes_min:
         yield f"need at least {Rounds.nodes_min} nodes; the cluster has {_nodes_of(prepared)}"
     if not setting_of(trial, driver).has_registers:

@@ -25,8 +25,11 @@ def with_plan(trial: Trial, plan: FaultPlan) -> Trial:
         duration_us = max(map(latest_end_us, plan.faults), default=0) + AFTER_US
     else:
         # A fault may end as soon as the event of its `until` has occurred, and the later faults then start early.
-        saved_us = sum(max(0, fault.duration_us - fault.until.delay_us) for fault in plan.faults[:-1] if fault.until)
-        duration_us = max(plan.faults[0].at_us, plan.faults[-1].at_us - saved_us) + 1000
+        # Rounds and a storm's script may end at any time before their ending, so the last ending does not count.
+        last = (plan.without_endings().faults or plan.faults)[-1]
+        earlier = plan.faults[: plan.faults.index(last)]
+        saved_us = sum(max(0, fault.duration_us - fault.until.delay_us) for fault in earlier if fault.until)
+        duration_us = max(plan.faults[0].at_us, last.at_us - saved_us) + 1000
     return replace(trial, plan=tuple(map(_without_defaults, plan.to_data())), duration_s=duration_us / 1e6)
 
 

@@ -17,8 +17,9 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.faults.episodes import Scope, plan_of
+from seatrial.harness.faults.generators.endings import with_endings
 from seatrial.harness.faults.generators.rounds import THRESHOLD_MAX, Distribution, draw_rounds, possible_distributions
-from seatrial.harness.faults.plan import parse_kinds
+from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
@@ -111,8 +112,9 @@ class RoundSpace:
         )
         rng = Rng(seed).child("rounds")
         threshold = snapshot_threshold(tunables | self.base.options) or _any_count_among(tunables, rng.child("guess"))
-        episode = draw_rounds(distribution, self._scope_of(trial), threshold, rng, is_brief=is_brief)
-        return with_plan(replace(trial, faults=()), plan_of([episode]))
+        scope = self._scope_of(trial)
+        episode = draw_rounds(distribution, scope, threshold, rng, is_brief=is_brief)
+        return with_plan(replace(trial, faults=()), plan_of(with_endings([episode], scope, rng)))
 
     @property
     def _usable_sizes(self) -> list[int]:
@@ -125,7 +127,7 @@ class RoundSpace:
 
 def similar_rounds(trial: Trial, kinds: Collection[str]) -> Callable[[int], Trial] | None:
     """If a trial consists of rounds, return a function that draws others by number, with its faults and settings."""
-    if {fault["kind"] for fault in trial.plan} != {Rounds.name}:
+    if {fault.kind for fault in FaultPlan.from_data(trial.plan).without_endings().faults} != {Rounds.name}:
         return None
     driver = systems.by_name(trial.system, trial.version, trial.options)
     base = replace(trial, faults=tuple(kinds), plan=())

@@ -64,7 +64,7 @@ def with_fewer_rounds(
 
 def _until_problem(failure: Attempt, signature: Signature) -> Iterator[Trial]:
     """Yield the trial without the rounds that began after its problem was seen, or never."""
-    if len(failure.trial.plan) > 1:
+    if len(FaultPlan.from_data(failure.trial.plan).without_endings().faults) > 1:
         return
     seen_ns = failure.problem(signature).seen_ns
     begun = [one for one in played_in(failure.events) if one.outcome is not RoundOutcome.NOT_REACHED]

@@ -192,7 +192,7 @@ def _repetition(event: FaultEvent, end_ns: int, plan: Sequence[PlannedFault]) ->
         return None
     lasted_us = (end_ns - event.time_ns) // 1000 or original.duration_us
     target = event.targets if original.target is Target.TRIGGER else original.target
-    alone = replace(original, when=None, until=None, target=target)
+    alone = replace(original, when=None, until=None, target=target, ending=False, overlap_us=0)
     alone = replace(alone, at_us=end_us(plan) + PAUSE_US, duration_us=min(original.duration_us, lasted_us))
     last_episode = plan[-1].episode
     return alone if last_episode is None else replace(alone, episode=last_episode + 1, load=Load.STEADY)
