@@ -64,7 +64,7 @@ GENERATORS: Final = (
     Generator(OBLIGATION, draw_obligation, run=0, search=2, cost=2),
     Generator("member", draw_lost_member, run=0, search=2, cost=3),
     Generator("lapse", draw_lapse, run=0, search=6, cost=1),
-    Generator("relapse", draw_relapse, run=0, search=10, cost=1),
+    Generator("relapse", draw_relapse, run=0, search=18, cost=1),
     Generator("tail", draw_tail, run=0, search=3, cost=2),
     Generator("absence", draw_absence, run=0, search=3, cost=5),
 )

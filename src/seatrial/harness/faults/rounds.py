@@ -106,6 +106,10 @@ class Round(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return self.kills_leader or self.restart is not Restarted.NONE
 
     @property
+    def cuts_off_leader(self) -> bool:
+        return self.shape is Shape.SPLIT and self.pivot is Pivot.LEADER
+
+    @property
     def has_fault(self) -> bool:
         has_network_fault = self.shape is not Shape.HEALED or bool(self.reorder_ms)
         return has_network_fault or self.stops_nodes or self.change is not Change.NONE

@@ -1,37 +1,87 @@
-"""A majority must serve without any one node, and also after a transfer to a follower that is down."""
+"""The endings in which a minority stays away."""
+
+from dataclasses import replace
+
+import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.faults.episodes import Scope, Setting
-from seatrial.harness.faults.generators.minorities import draw_minority
-from seatrial.harness.faults.plan import parse_kinds
+from seatrial.harness.faults.episodes import Episode, Scope, Setting, end_us, episodes_of, plan_of
+from seatrial.harness.faults.generators.endings import with_endings
+from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault, parse_kinds
 from seatrial.harness.faults.targets import Target
 
-SETTING = Setting(nodes=3, duration_range_us=(200_000, 3_000_000), tells_leader=True)
+SETTING = Setting(nodes=3, duration_range_us=(200_000, 3_000_000))
+KINDS = "kill,pause,isolate,transfer-leadership"
+KILL = Episode(faults=[PlannedFault(at_us=0, duration_us=500_000, kind="kill", target=(2,))])
 
 
-def faults_of(kinds):
-    return draw_minority(Scope(parse_kinds(kinds), SETTING), Rng(1)).faults
+def drawn(kinds=KINDS, episode=KILL, **facts):
+    return with_endings([episode] * 100, Scope(parse_kinds(kinds), replace(SETTING, **facts)), Rng(1))
 
 
-def long_outages(faults):
-    return [fault for fault in faults if fault.duration_us > SETTING.majority_wait_us]
+def endings_among(episodes):
+    return [fault for episode in episodes for fault in episode.faults if fault.ending]
 
 
-def test_the_leader_and_each_node_are_away_long_enough_to_show_a_stall():
-    assert [fault.target for fault in long_outages(faults_of("kill"))] == [Target.LEADER, (1,), (2,), (3,)]
+def test_about_half_of_the_episodes_end_with_a_minority_that_stays_until_a_stall_is_proven():
+    episodes = drawn()
+    endings = endings_among(episodes)
+    assert len(episodes) == 100 and 35 < len(endings) < 65
+    assert {fault.kind for fault in endings} == {"kill", "pause", "isolate"}
+    assert {fault.target for fault in endings} == {Target.LEADER, Target.FOLLOWER, Target.TRIGGER}
+    for fault in endings:
+        assert fault.at_us > end_us(KILL.faults) and fault.duration_us > SETTING.majority_wait_us
+        assert fault.until.patient and fault.until.elsewhere
 
 
-def test_a_silent_node_stays_away_until_the_others_have_noticed():
-    outages = long_outages(faults_of("pause,isolate"))
-    wanted = {(kind, target) for kind in ("pause", "isolate") for target in (Target.LEADER, Target.FOLLOWER)}
-    assert wanted <= {(fault.kind, fault.target) for fault in outages}
-    assert all(fault.until.after_us >= SETTING.failover_us for fault in outages)
+def test_a_stored_plan_keeps_its_endings_and_their_load():
+    plan = plan_of(drawn())
+    assert FaultPlan.from_data(plan.to_data()) == plan and len(episodes_of(plan)) == 100
+    assert all((fault.load is Load.SERVED) == fault.ending for fault in plan.faults)
+    assert not any(fault.ending or fault.settings.get("to_stopped") for fault in plan.without_endings().faults)
 
 
-def test_the_leader_hands_over_to_a_follower_that_then_stays_down_long_enough_to_show_a_stall():
-    faults = faults_of("kill,transfer-leadership")
-    transfer, ordinary = (fault for fault in faults if fault.kind == "transfer-leadership")
-    outage = faults[faults.index(transfer) - 1]
-    assert outage.target is Target.FOLLOWER and transfer.build().to_stopped
-    assert outage.at_us < transfer.at_us < outage.at_us + outage.duration_us - SETTING.majority_wait_us
-    assert ordinary.at_us > outage.at_us + outage.duration_us and not ordinary.build().to_stopped
+def test_an_ending_has_only_the_requested_faults():
+    assert {fault.kind for episode in drawn("kill,pause:leader") for fault in episode.faults} == {"kill"}
+
+
+@pytest.mark.parametrize(
+    "limits",
+    [
+        {"nodes": 2},
+        {"majority_wait_us": 0},
+        {"writes_need_all_nodes": True},
+        {"kinds": "latency,kill:leader"},
+        {"episode": replace(KILL, load=Load.RELAPSE)},
+    ],
+)
+def test_there_is_none_if_no_majority_has_to_serve_or_no_write_may_follow(limits):
+    assert not endings_among(drawn(**limits))
+
+
+@pytest.mark.parametrize(
+    "limits",
+    [
+        {"survives_on_all_nodes": ("kill",)},
+        {"is_leaderless": True},
+        {"episode": Episode(faults=[replace(KILL.faults[0], kind="wipe")])},
+    ],
+)
+def test_it_follows_a_full_heal_if_the_recovery_may_need_the_absent_nodes(limits):
+    ended = [episode for episode in drawn(**limits) if endings_among([episode])]
+    assert ended and all(episode.faults[0].ending for episode in ended)
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ([{"ordered": False}], "requires that each fault"),
+        ([{}, {"at_us": 5}], "only one fault"),
+        ([{"kind": "latency"}], "keeps no node away"),
+        ([{"overlap_us": -1}], "overlap_us must be"),
+    ],
+)
+def test_an_ending_that_cannot_run_is_rejected(changes, message):
+    ending = {"kind": "kill", "target": "leader", "at_us": 0, "duration_us": 1, "ending": True}
+    with pytest.raises(ValueError, match=message):
+        FaultPlan.from_data(ending | {"ordered": True, "episode": 0} | change for change in changes)

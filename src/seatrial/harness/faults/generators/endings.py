@@ -15,19 +15,31 @@ from typing import Final
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.driver import TOTAL_CRASHES
-from seatrial.harness.faults.episodes import ARMED_US, Episode, Scope, Setting, end_us, is_crash, is_cut, untargeted
+from seatrial.harness.faults.episodes import (
+    ARMED_US,
+    Episode,
+    Scope,
+    Setting,
+    end_us,
+    is_crash,
+    is_cut,
+    untargeted,
+    without_delivery,
+)
 from seatrial.harness.faults.operations import TransferLeadership
 from seatrial.harness.faults.plan import QUIET_LOADS, Load, PlannedFault
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.rounds import Rounds
+from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import Trigger
-from seatrial.history import ENCLOSING
 
 PURPOSE: Final = "minority"
 SHARE: Final = 0.5  # of the episodes
 WRITES: Final = 3
-MID_ELECTION_CHANCE: Final = 0.7  # Terms, votes and logs disagree most during an election.
+MID_ELECTION_CHANCE: Final = 0.5  # Terms, votes and logs disagree most during an election.
 ELECTION_SYNCS: Final = (1, 2, 2, 3)  # A node syncs a term, then a vote, and then the first entry of the new leader.
+STRANDED_WRITES: Final = (1, 4)
 LEADER_CHANCE: Final = 0.6
 TRANSFER_CHANCE: Final = 0.7
 # These times are in failover times.
@@ -37,8 +49,8 @@ OVERLAPS: Final = (0.0, 1.0, 1.0)  # During an overlap, timers expire, and a lea
 
 def with_endings(episodes: Sequence[Episode], scope: Scope, rng: Rng) -> list[Episode]:
     """Return the episodes, about half of them with an ending."""
-    setting, kinds = scope.setting, _absences(scope)
-    if setting.nodes < 3 or not kinds or not setting.majority_wait_us or setting.writes_need_all_nodes:
+    setting = scope.setting
+    if setting.nodes < 3 or not _absences(scope) or not setting.majority_wait_us or setting.writes_need_all_nodes:
         return list(episodes)
     ended = []
     for number, episode in enumerate(episodes):
@@ -46,9 +58,9 @@ def with_endings(episodes: Sequence[Episode], scope: Scope, rng: Rng) -> list[Ep
         if episode.load in QUIET_LOADS or not stream.chance(SHARE):
             ended.append(episode)
         elif _may_skip_the_heal(episode, setting):
-            ended.append(replace(episode, faults=[*episode.faults, *_ending(episode.faults, kinds, scope, stream)]))
+            ended.append(replace(episode, faults=[*episode.faults, *_ending(episode.faults, scope, stream)]))
         else:
-            alone = _ending((), kinds, scope, stream)
+            alone = _ending((), scope, stream)
             ended += [episode, Episode(name=PURPOSE, purpose=PURPOSE, faults=alone, load=Load.SERVED)]
     return ended
 
@@ -71,9 +83,9 @@ def _may_skip_the_heal(episode: Episode, setting: Setting) -> bool:
     return set(TOTAL_CRASHES) <= set(setting.survives_on_all_nodes) and not setting.is_leaderless
 
 
-def _ending(before: Sequence[PlannedFault], kinds: Sequence[str], scope: Scope, rng: Rng) -> list[PlannedFault]:
+def _ending(before: Sequence[PlannedFault], scope: Scope, rng: Rng) -> list[PlannedFault]:
     """Return the faults of an ending that follows these faults."""
-    setting, kind = scope.setting, rng.choice(kinds)
+    setting, kind = scope.setting, rng.choice(_absences(scope))
     absence = PlannedFault(
         at_us=end_us(before) + ARMED_US if before else 0,
         duration_us=setting.judged_outage_us,
@@ -85,11 +97,8 @@ def _ending(before: Sequence[PlannedFault], kinds: Sequence[str], scope: Scope, 
         ending=True,
         overlap_us=round(rng.choice(OVERLAPS) * setting.failover_us) if before else 0,
     )
-    ends_with_failover = any(fault.kind in ENCLOSING for fault in before)
-    if ends_with_failover and rng.chance(MID_ELECTION_CHANCE):
-        within_us = round(ELECTION * setting.failover_us)
-        when = Trigger(syscall="sync", nth=rng.choice(ELECTION_SYNCS), within_us=within_us, otherwise="inject")
-        return [replace(absence, target=Target.TRIGGER, when=when)]
+    if before and rng.chance(MID_ELECTION_CHANCE) and (faults := _during_an_election(absence, before[-1], scope, rng)):
+        return faults
     if rng.chance(LEADER_CHANCE):
         return [absence]
     faults = [replace(absence, target=Target.FOLLOWER)]
@@ -98,3 +107,23 @@ def _ending(before: Sequence[PlannedFault], kinds: Sequence[str], scope: Scope, 
         transfer = PlannedFault(at_us=absence.at_us + ARMED_US, duration_us=1, kind=transfers[0], target=Target.ALL)
         faults.append(replace(transfer, settings={"to_stopped": True}))
     return faults
+
+
+def _during_an_election(absence: PlannedFault, last: PlannedFault, scope: Scope, rng: Rng) -> list[PlannedFault]:
+    """Return faults in which the absence begins at a sync of an election, or [] if none can follow the `last` fault.
+
+    A storm ends with the outage of a leader, and so may rounds. After any other fault, the leader is cut off first.
+    """
+    within_us = round(ELECTION * scope.setting.failover_us)
+    when = Trigger(syscall="sync", nth=rng.choice(ELECTION_SYNCS), within_us=within_us, otherwise="inject")
+    absence = replace(absence, target=Target.TRIGGER, when=when)
+    fault, cuts = last.build(), untargeted(scope.choices, is_cut)
+    if isinstance(fault, Rounds):
+        return [absence] if fault.rounds[-1].cuts_off_leader else []
+    if isinstance(fault, Storm):
+        return [absence]
+    if not (cuts and scope.setting.tells_leader):
+        return []
+    cut = PlannedFault(at_us=absence.at_us, duration_us=ARMED_US, kind=cuts[0], target=Target.LEADER)
+    cut = without_delivery(replace(cut, flood=rng.integer(*STRANDED_WRITES)))
+    return [cut, replace(absence, at_us=end_us([cut]) + ARMED_US)]

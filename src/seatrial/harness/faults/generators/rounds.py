@@ -145,9 +145,8 @@ def draw_rounds(
 def _without_futile_writes(rounds: Sequence[Round]) -> Iterator[Round]:
     """Keep the stranded writes only of the rounds that cut off a leader which is still running."""
     for previous, one in pairwise((Round(), *rounds)):
-        is_cut_off = one.shape is Shape.SPLIT and one.pivot is Pivot.LEADER
         is_stopped = previous.kills_leader or one.restart in (Restarted.PIVOT, Restarted.ALL)
-        yield one if is_cut_off and not is_stopped else structs.replace(one, stranded=0)
+        yield one if one.cuts_off_leader and not is_stopped else structs.replace(one, stranded=0)
 
 
 class _Drawer:
