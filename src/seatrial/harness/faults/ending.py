@@ -69,7 +69,8 @@ class Ending:
     def note_over(self, number: int) -> None:
         """Record that a fault has been healed or skipped."""
         self._is_over[number].set()
-        if number == self._number:
+        if number == self._number and not self._is_rest_healed.is_set():
+            self.called_off = self.called_off or "no minority was away"
             self._may_heal.set()
             self._is_rest_healed.set()
 

@@ -372,7 +372,7 @@ class _Nemesis:
         began_ns, event = self._now_ns(), None
         nodes = turn.target if isinstance(turn.target, tuple) else self._cluster.nodes
         if turn.planned.ending and not isinstance(turn.target, tuple):  # The others cannot take part in an election.
-            nodes = self._cluster.connected_majority() or self._cluster.running()
+            nodes = self._cluster.connected_majority() or self._cluster.running_members()
         if trigger.elsewhere:
             nodes = tuple(self._cluster.others(*self._outages.previous))
         try:

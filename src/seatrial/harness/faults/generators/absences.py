@@ -133,7 +133,7 @@ def _faults_of_one_node(scope: Scope) -> list[list[str]]:
         fault = by_name(choice.kind)
         needs_clients = fault.needs in ("clients", "invalid-requests")  # They are idle.
         # A node that loses its data or its membership starts a new recovery, which other episodes test.
-        is_lasting = choice.has(Trait.ERASES_DATA) or fault.needs == "membership"
+        is_lasting = choice.has(Trait.ERASES_DATA) or choice.has(Trait.CHANGES_MEMBERS)
         return Target.ONE in fault.targets and not (needs_clients or is_lasting)
 
     kinds = untargeted(scope.choices, suits)

@@ -124,7 +124,7 @@ def _rounds_of(evidence: Evidence, spans: Sequence[FaultSpan], end_ns: float) ->
     if others and not others[0].injected.is_ending:
         return ()
     healed_ns = max((span.end_ns for span in spans), default=math.inf)
-    ending = [_step_of_fault(span, end_ns, evidence.history).text for span in others]
+    ending = [_step_of_fault(span, end_ns, evidence, names_members=False).text for span in others]
     return told_rounds(played_in(evidence.faults), end_ns, healed_ns, ending)
 
 
