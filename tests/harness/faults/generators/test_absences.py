@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from seatrial.env import Rng
 from seatrial.harness.faults.episodes import Scope, Setting
-from seatrial.harness.faults.generators.absences import draw_absence, draw_lapse
+from seatrial.harness.faults.generators.absences import draw_absence, draw_lapse, draw_relapse
 from seatrial.harness.faults.generators.tails import draw_tail
 from seatrial.harness.faults.plan import Load, parse_kinds
 
@@ -25,7 +25,17 @@ def test_backlogs_outages_and_tails_span_orders_of_magnitude():
     assert min(outages_s) < 1 and max(outages_s) > 40
     assert min(tails) < 20 and max(tails) > 100
     loads = {draw_absence(SCOPE, Rng(seed)).load for seed in range(20)}
-    assert loads == {Load.BACKLOG, Load.BACKLOG_THEN_QUIET}
+    assert loads == {Load.BACKLOG, Load.BACKLOG_THEN_QUIET, Load.RELAPSE}
+
+
+def test_a_recovering_node_gets_any_fault_of_one_node_and_no_write_follows():
+    suitable = {"kill", "isolate", "pause", "disk-full", "fail-call", "short-write", "slow-disk", "clock-skew", "cut"}
+    scope = Scope(parse_kinds(",".join([*sorted(suitable), "kill-all", "wipe", "cut-clients"])), SETTING)
+    episodes = [draw_relapse(scope, Rng(seed)) for seed in range(200)]
+    assert {episode.faults[1].kind for episode in episodes} == suitable
+    assert {episode.load for episode in episodes} == {Load.RELAPSE}
+    for absence, second in (episode.faults for episode in episodes):
+        assert second.target in (absence.target, "leader") and second.at_us > absence.at_us + absence.duration_us
 
 
 def test_a_lapse_is_brief_and_lets_the_others_run_an_operation():

@@ -41,7 +41,7 @@ AWAY_US_MAX: Final = 300 * SECOND_US  # only in virtual time
 AWAY_SKEW: Final = 4  # The cost of an absence grows with its length, so each order of magnitude is rarer than the last.
 OPERATION_CHANCE: Final = 0.75
 QUIET_CHANCE: Final = 0.5
-RELAPSE_CHANCE: Final = 0.5
+RELAPSE_CHANCE: Final = 0.3
 RELAPSE_OF_LEADER_CHANCE: Final = 0.2
 BROADEST_CHANCE: Final = 0.5  # A recovery may make too few calls for a fault that waits for a later one.
 # These times are in failover times.

@@ -74,8 +74,8 @@ def _absences(scope: Scope) -> list[str]:
 def _may_skip_the_heal(episode: Episode, setting: Setting) -> bool:
     """Return whether any majority must be able to serve, in whatever state the episode leaves it.
 
-    That holds for a leader with a durable log. A node that is new or has lost data may need the absent ones to recover, and so
-    may a group that has shrunk its quorum or its set of replicas in sync.
+    That holds for a leader with a durable log. A node that is new or has lost data may need the absent ones to
+    recover, and so may a group that has shrunk its quorum or its set of replicas in sync.
     """
     kinds = [by_name(kind) for fault in episode.faults for kind in fault.kinds]
     if any({Trait.ERASES_DATA, Trait.CHANGES_MEMBERS}.intersection(kind.traits) for kind in kinds):
