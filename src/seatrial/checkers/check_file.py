@@ -198,7 +198,10 @@ def _judge(
 ) -> Verdict:
     known, whole = named(model), stored.whole
     undecided = _unknown_operations(stored.history, model, known)
-    if not undecided and (misread := stored.misnamed or (_lack_of_values(stored) if known.operations else "")):
+    misread = stored.misnamed
+    if known.operations and not (undecided or misread):
+        misread = _lack_of_values(stored)
+    if misread and not undecided:
         return Verdict(checker=checker.name, validity=Validity.UNKNOWN, reason=misread)
     unusable = {*undecided, *stored.unusable}
     undecided |= {key: why for key, why in stored.undecided.items() if key not in undecided}

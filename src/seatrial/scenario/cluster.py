@@ -140,7 +140,8 @@ class ScenarioCluster(RecordedCluster):
         for name, wanted in ("kv", not own if kv is None else kv), ("log", log):
             if wanted:
                 workloads.append(self._workload(name, scope, rate) if isinstance(wanted, bool) else wanted)
-        if consistency is None and any(isinstance(one, KvWorkload) and one is not kv for one in workloads):
+        has_default_registers = any(isinstance(one, KvWorkload) and one is not kv for one in workloads)
+        if consistency is None and has_default_registers:
             consistency = register_level_of(self.driver)
         registry.check_at_level(workloads, consistency)
         is_real = not ENVIRONMENTS[self.env].is_simulated  # A seed of the simulator must keep its history.

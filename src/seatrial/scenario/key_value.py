@@ -319,7 +319,8 @@ class KeyValue:
             values = [recorded(await self.get(key, via=node, timeout=timeout)) for node in self._cluster.running()]
             do_agree = all(value == values[0] for value in values)
             # An earlier write may rightly win, but the replicas may also all still wait for the last one.
-            if (do_agree and (values[:1] == last_written or waited_s >= AGREEMENT_S)) or waited_s >= timeout:
+            is_final = values[:1] == last_written or waited_s >= AGREEMENT_S
+            if (do_agree and is_final) or waited_s >= timeout:
                 return
             await asyncio.sleep(PAUSE_S_MAX)
 

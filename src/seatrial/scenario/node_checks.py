@@ -121,7 +121,8 @@ class NodeChecks:
         evidence = replace(evidence, statuses=statuses, duration_ns=healed_ns or evidence.duration_ns)
         wait = Wait(run.timeout, run.advice_if_slow())
         claims = collected.observed
-        if not (claims and claims.majority) and (majority := majority_record(cluster.driver, evidence, run.timeout)):
+        has_majority_claim = bool(claims and claims.majority)
+        if not has_majority_claim and (majority := majority_record(cluster.driver, evidence, run.timeout)):
             claims = replace(claims or Claims(), majority=majority)
         observed = Observations(claims=claims, stops=collected.stops, rounds=collected.rounds, wait=wait)
         observed = replace(

@@ -270,8 +270,10 @@ class Postgres(Driver):
         """Return this host's initdb. Debian keeps it off the PATH, in a directory for each major version."""
         if self.is_user_build and Path(self.program).name == "postgres":
             return str(Path(self.program).resolve().with_name("initdb"))
+        if not self.server_version and (on_path := shutil.which("initdb")):
+            return on_path
         debian = sorted(Path("/usr/lib/postgresql").glob(f"{self.server_version or '[0-9][0-9]'}/bin/initdb"))
-        return (None if self.server_version else shutil.which("initdb")) or (str(debian[-1]) if debian else None)
+        return str(debian[-1]) if debian else None
 
     def unavailable(self) -> str | None:
         if self.is_user_build and not (Path(self.program).name == "postgres" and Path(str(self.initdb())).exists()):
