@@ -48,7 +48,8 @@ CREDENTIALS: Final = re.compile(
 # each line of a key may be a string of its own.
 PRIVATE_KEY: Final = re.compile(
     rb"""PRIVATE KEY( BLOCK)?-----([\s"',+]|\\[rn])+([A-Za-z0-9+/]{40}|Proc-Type: 4,ENCRYPTED\s)"""
-    rb"|PRIVATE KEY BLOCK-----\s+(Version|Comment): |client-key-data: LS0t"  # PGP with headers, and kubeconfig
+    rb"|PRIVATE KEY BLOCK-----\s+(Version|Comment): "  # PGP with headers
+    rb"|client-key-data: LS0[t]"  # kubeconfig. The brackets keep this file from matching.
 )
 KEY_FILE_BYTES_MAX: Final = 1 << 20
 KEY_STORES: Final = (".p12", ".pfx", ".jks", ".keytab")

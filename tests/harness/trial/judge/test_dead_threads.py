@@ -173,7 +173,8 @@ def test_a_fault_does_not_excuse_a_channel_that_stays_closed(error, deaths, seco
     ]
     RunDirectory(tmp_path).log_sizes.write_text("".join(json.dumps(size) + "\n" for size in sizes))
     faults = [FaultEvent(type="inject", id=0, fault="isolate", description="", targets=(1,), time_ns=0)]
-    assert len(found_in(panic * deaths, tmp_path, faults)) == is_reported
+    log = (panic + panic.replace("main.rs:7", "main.rs:8")) * (deaths // 2)
+    assert found_in(log, tmp_path, faults) == [("a channel stays closed", "")] * is_reported
 
 
 def test_the_main_thread_of_java_counts_if_its_process_lives_on(tmp_path):

@@ -40,6 +40,7 @@ HANG_UPS: Final = 4  # A thread belongs to a connection if its death follows eac
 LASTING_DEATHS: Final = 20
 LASTING_NS: Final = 3_000_000_000
 LASTING_PAUSE_NS: Final = 1_500_000_000
+STAYS_CLOSED: Final = Signature(THREAD_DIED, "a channel stays closed")
 
 # Clients hang up, and nodes start and stop one after another, even without a fault.
 _CLOSED_CONNECTION: Final = re.compile(
@@ -111,13 +112,14 @@ def dead_threads(
     certain: dict[Signature, Problem] = {}
     cut_off: dict[Signature, Problem] = {}
     for log in logs:
-        lasting = _first_of_lasting_series(log)
+        if lasting := _lasting_closed_channel(log):
+            certain.setdefault(lasting.signature, lasting)
         for death in log.deaths:
             is_known = death.is_mixed and whole.explain(death)
-            if is_known or _identity_of(death) in of_hang_ups:
+            if is_known or _identity_of(death) in of_hang_ups or (lasting and _is_of_closed_channel(death)):
                 continue
             problem = _problem(death, log.node, log.time_of(death))
-            if problem.signature in certain or _is_due_to_fault(death, problem, faults, is_lasting=death is lasting):
+            if problem.signature in certain or _is_due_to_fault(death, problem, faults):
                 continue
             if not (death.is_main and _may_have_exited(problem, faults, exits)):
                 (cut_off if _may_be_cut_off(problem, faults) else certain).setdefault(problem.signature, problem)
@@ -213,28 +215,34 @@ def _problem(death: Death, node: int, time_ns: int | None) -> Problem:
     )
 
 
-def _first_of_lasting_series(log: _Log) -> Death | None:
-    """Return the first of a long series of deaths at closed channels. It shows that a central task has ended."""
+def _is_of_closed_channel(death: Death) -> bool:
+    return any(map(_CLOSED_CHANNEL.search, death.errors))
+
+
+def _lasting_closed_channel(log: _Log) -> Problem | None:
+    """Return one problem for a long series of deaths at closed channels. Their many places all use one ended task."""
     series: list[tuple[int, Death]] = []
     for death in log.deaths:
         time_ns = log.time_of(death)
-        if time_ns is None or not _CLOSED_CHANNEL.search("\n".join(death.errors)):
+        if time_ns is None or not _is_of_closed_channel(death):
             continue
         if series and time_ns - series[-1][0] > LASTING_PAUSE_NS:
             series = []
         series.append((time_ns, death))
         if len(series) >= LASTING_DEATHS and time_ns - series[0][0] >= LASTING_NS:
-            return series[0][1]
+            first = _problem(series[0][1], log.node, series[0][0])
+            message = f"{first.message}, and many more did, so the task at the channel's other end has probably ended"
+            return msgspec.structs.replace(first, signature=STAYS_CLOSED, message=message)
     return None
 
 
-def _is_due_to_fault(death: Death, problem: Problem, faults: Sequence[FaultEvent], *, is_lasting: bool) -> bool:
+def _is_due_to_fault(death: Death, problem: Problem, faults: Sequence[FaultEvent]) -> bool:
     if PROGRAMMING_ERROR.match(death.errors[0]):
         return False
     errors = "\n".join(death.errors)
     if INJECTED_ERROR.search(errors) or _FILE_ERROR.search(errors):
         return _has_met_error(problem, faults, within_ns=LATE_EXIT_S * 1e9)
-    is_transient = _IO_ERROR.search(errors) or (_CLOSED_CHANNEL.search(errors) and not is_lasting)
+    is_transient = _IO_ERROR.search(errors) or _is_of_closed_channel(death)
     if _CLOSED_CONNECTION.search(errors) or (is_transient and _follows_fault(problem, faults)):
         return True
     return problem.time_ns is not None and _has_met_error(problem, faults, within_ns=SAMPLING_NS)
