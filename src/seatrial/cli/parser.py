@@ -44,7 +44,7 @@ SEARCH_SECTIONS = {
     "The usual options": "system time_limit fail_fast out findings seed",
     "What to test": "nodes workload faults env consistency convergence_timeout",
     "The system": "option client system_version system_binary upgrade_from",
-    "How much to search": "budget repeat resume jobs on",
+    "How much to search": "budget repeat item shard resume jobs on",
     "Output": "verbose json junit lcov",
 }
 

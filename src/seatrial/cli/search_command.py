@@ -21,6 +21,7 @@ from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.drivers.notices import announce_notices
+from seatrial.harness.search.checklist.selection import WHOLE_SEARCH, Selection
 from seatrial.harness.search.coordinator import CannotSearch, Coordinator
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.merging import journals_to_merge, merge
@@ -61,6 +62,7 @@ def search_command(
     lcov: Path | None = None,
     resume: Path | None = None,
     limit: TimeLimit | None = None,
+    selection: Selection = WHOLE_SEARCH,
     fails_fast: bool = False,
     verbose: bool = False,
 ) -> int:
@@ -87,6 +89,7 @@ def search_command(
             limit=limit,
             progress=progress,
             host_cpu_s=cpu_of_tree_s,
+            selection=selection,
             fails_fast=fails_fast,
         )
         try:
@@ -115,7 +118,7 @@ def search_command(
 
 
 def _note_circumstances(progress: Progress, search: Coordinator, earlier: Earlier, resume: Path | None) -> None:
-    for line in search.accounts.describe().splitlines():
+    if line := search.accounts.describe():
         progress.note(f"  {line}")
     if resume is not None:
         progress.note(f"resuming {resume} after {plural(earlier.totals.trials or earlier.memory.trials, 'trial')}")

@@ -118,7 +118,7 @@ def local_imports(file: Path) -> list[Path]:
     """
     found, waiting = {file}, [file]
     while waiting:
-        for name in _imported_names(waiting.pop()):
+        for name in imported_names(waiting.pop()):
             module, package = file.with_name(f"{name}.py"), file.with_name(name)
             is_package = (package / "__init__.py").is_file() and name != "seatrial"
             new = set(package.rglob("*.py") if is_package else [module] if module.is_file() else []) - found
@@ -127,7 +127,7 @@ def local_imports(file: Path) -> list[Path]:
     return sorted(found - {file})
 
 
-def _imported_names(file: Path) -> set[str]:
+def imported_names(file: Path) -> set[str]:
     """Return the top-level names of the absolute imports in a file."""
     try:
         nodes = list(ast.walk(ast.parse(file.read_bytes())))

@@ -10,7 +10,8 @@ from tests.harness.trial.shrinking.pretend import LOST, attempt, planned
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.output.report.summary import FaultCounts
+from seatrial.harness.output.report.summary import FaultCounts, RunSummary
+from seatrial.harness.search.checklist.selection import Selection
 from seatrial.harness.search.coordinator import Coordinator
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.examination import Examination, failure_of
@@ -20,6 +21,7 @@ from seatrial.harness.search.resuming import Earlier
 from seatrial.harness.search.work.time_limit import TimeLimit
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import Repeats
+from seatrial.harness.trial.runners.workers import Lost
 from seatrial.harness.trial.settings.model import Trial
 
 BASE = Trial(environment="exact", workloads=("kv",), faults=("kill", "pause"), deletions="never")
@@ -80,16 +82,19 @@ class SimulatedPool:
         directory = root / job.place / f"seed-{job.seed}"
         directory.mkdir(parents=True)
         self.started.append(job)
-        self.running.append((self.now_s + self.seconds_of(job), job, directory))
+        seconds = self.seconds_of(job)
+        self.running.append((self.now_s + min(seconds, job.timeout_s), job, directory, seconds > job.timeout_s))
 
     def wait(self, timeout_s):
         self.running.sort(key=lambda run: run[0])
-        end_s, job, directory = self.running[0]
-        began_s, self.now_s = self.now_s, min(end_s, self.now_s + timeout_s)
-        self.searching.append((began_s, self.now_s, sum(not one.place for _, one, _ in self.running)))
+        end_s, job, directory, is_late = self.running[0]
+        began_s, self.now_s = self.now_s, min(end_s, self.now_s + max(timeout_s, 1e-6))
+        self.searching.append((began_s, self.now_s, sum(not one.place for _, one, *_ in self.running)))
         if end_s > self.now_s:
             return None
         del self.running[0]
+        if is_late:
+            return job, Finished(RunSummary.not_run("late"), lost=Lost("late"))
         made = attempt(job.trial, self.rule)
         faults = FaultCounts(injected=made.summary.faults.injected, bit=made.summary.faults.injected)
         run = self.spoils(
@@ -115,13 +120,15 @@ def begun(
     fixed=(),
     plans=(),
     fails_fast=False,
+    shard=None,
+    items=(),
 ):
     """Return a search that is ready to run."""
     root.mkdir()
     space = PlainSpace(base=structs.replace(pool.base, seed=seed), driver=pool.driver, fixed=fixed, plans=plans)
     earlier = Earlier.load(space.driver.name, space.base, findings, resume)
     means = {"pool": pool, "limit": TimeLimit(pool, limit_s), "progress": Progress(log or io.StringIO())}
-    means |= {"host_cpu_s": pool.host_cpu_s, "fails_fast": fails_fast}
+    means |= {"host_cpu_s": pool.host_cpu_s, "fails_fast": fails_fast, "selection": Selection.of(shard, items)}
     search = Coordinator(space, Repeats(runs=runs, budget_s=budget_s), earlier, root=root, **means)
     search.begin()
     return search

@@ -5,6 +5,7 @@ from itertools import groupby
 from pathlib import Path
 
 import pytest
+from tests.harness.search.checklist import test_items
 from tests.harness.search.simulated import (
     SimulatedPool,
     accepted_loss,
@@ -19,8 +20,11 @@ from seatrial.checkers.problems import Signature
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.search.checklist.opening import SEED_STEP
 from seatrial.harness.search.findings.examination import examine
+from seatrial.harness.search.findings.item_evidence import ItemEvidence, Lack, Needs
 from seatrial.harness.search.present.last_screen import last_screen
 from seatrial.harness.search.work.purposes import Drawn, Item, Study
+
+KILL_SEED, SNAPSHOT_SEED = 3 * SEED_STEP, 8 * SEED_STEP
 
 
 class WithStatus(Driver):
@@ -73,6 +77,60 @@ def without_time(result):
 def test_every_item_precedes_the_first_trial_and_the_findings(limit_s, tmp_path):
     result = search_in(tmp_path / "a", pool_of(loses_after_kill), budget_s=10, limit_s=limit_s)
     assert purposes_in(tmp_path / "a")[:4] == [Item, Drawn, Study, Drawn] and not without_time(result)
+
+
+def with_slow_item(seconds, rule=sound):
+    """Return a worker on which the second item takes so long, and each other one 3 s."""
+    pool = test_items.pool_of(rule)
+    pool.seconds_of = lambda job: seconds if job.seed == KILL_SEED and job.examine is not examine else 3
+    return pool
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("seconds", "validity"), [(40, "VALID"), (math.inf, "UNKNOWN")])
+def test_a_slow_item_is_put_off_until_the_others_and_some_random_trials_have_run(seconds, validity, tmp_path):
+    pool = with_slow_item(seconds)
+    result = search_in(tmp_path / "a", pool, budget_s=180, limit_s=180)
+    seeds = [job.seed for job in pool.started]
+    between = seeds[2 : seeds.index(KILL_SEED, 2)]
+    assert sum(seed >= SEED_STEP for seed in between) == 7 and sum(seed < SEED_STEP for seed in between) >= 10
+    assert (result.validity, without_time(result)) == (validity, ["leader-killed"] * (validity == "UNKNOWN"))
+
+
+@pytest.mark.slow
+def test_the_bug_of_an_item_that_was_put_off_is_found_by_its_full_run(tmp_path):
+    pool = with_slow_item(40, lambda trial, kinds: [LOST] * (trial.seed == KILL_SEED and bool(kinds)))
+    assert search_in(tmp_path / "a", pool, budget_s=180, limit_s=180).findings[0].item == "leader-killed"
+
+
+@pytest.mark.slow
+def test_a_system_whose_items_are_all_slow_loses_little_time_to_first_tries(tmp_path):
+    pool = test_items.pool_of()
+    pool.seconds_of = lambda job: 2 if job.seed == SEED_STEP else 20
+    result = search_in(tmp_path / "a", pool, budget_s=180, limit_s=180)
+    assert sum(item.state == "passed" for item in result.checklist) >= 7
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("tunables", "first_writes"), [({}, 200), ({"snapshot_every": [10**5, 10**4]}, 1200)])
+@pytest.mark.parametrize("budget_s", [5, 180])
+def test_thousands_of_writes_follow_the_rest_even_within_a_short_limit(tunables, first_writes, budget_s, tmp_path):
+    pool = test_items.pool_of(shown=ItemEvidence(Needs.UNMET, "none", lack=Lack.SNAPSHOT))
+    pool.driver = type("Store", (Driver,), {"tunables": tunables})()
+    search_in(tmp_path / "a", pool, budget_s=budget_s, limit_s=180)
+    seeds = [job.seed for job in pool.started]
+    writes = [job.trial.plan[0]["until"]["snapshot"]["writes_max"] for job in pool.started if job.seed == SNAPSHOT_SEED]
+    assert (writes[0], writes[-1], seeds[: seeds.index(0)].count(SNAPSHOT_SEED)) == (first_writes, 12_000, 1)
+
+
+@pytest.mark.slow
+def test_few_writes_without_a_snapshot_do_not_stand_for_the_full_run(tmp_path):
+    pool = test_items.pool_of(shown=ItemEvidence(Needs.UNMET, "none", lack=Lack.SNAPSHOT))
+    pool.seconds_of = lambda job: 25 if job.seed == SNAPSHOT_SEED and job.timeout_s == math.inf else 1
+    result = search_in(tmp_path / "a", pool, budget_s=30, limit_s=30)
+    assert (result.validity, without_time(result)) == ("UNKNOWN", ["snapshot"])
+    limit_s = result.sufficient_time_limit_s
+    assert search_in(tmp_path / "b", pool, budget_s=limit_s, limit_s=limit_s).validity == "VALID"
 
 
 @pytest.mark.slow

@@ -109,7 +109,7 @@ def test_accepting_every_entry_covers_all_that_the_search_saw(search, tmp_path):
     rule, plans = lost_after("kill", "cut", "isolate"), (["kill"], ["pause", "cut"], ["isolate"], ["pause", "kill"])
     assert len(search(rule, *plans).findings) == 2
     entries = load_findings(accepted := accept_all(tmp_path / "0"), BASE)
-    assert [entry.title for entry in entries] == ["lost-write after kill", "lost-write after cut"]
+    assert [entry.title for entry in entries] == ["lost-write after kill", "lost-write after isolate"]
     assert not search(rule, *plans, findings=accepted).findings
     accepted.write_text(encode_findings(entries[:1]))
     assert search(rule, *plans, findings=accepted).findings

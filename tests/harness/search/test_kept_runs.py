@@ -80,6 +80,6 @@ def test_the_time_that_the_runs_leave_of_the_limit_is_used_to_trace_every_findin
 )
 def test_the_runs_end_early_enough_to_trace_a_finding_of_wrong_data(tmp_path, anomaly, run_s, left_s):
     pool = SimulatedPool(lambda trial, kinds: [Signature(anomaly)] * ("kill" in kinds))
-    pool.seconds_of = lambda job: run_s if job.seed == 2_000_000 else 25
+    pool.seconds_of = lambda job: 25 if job.seed == 1_000_000 else run_s
     begun(tmp_path / "out", pool, budget_s=100, limit_s=100).run()
     assert pool.now_s == 100 - left_s

@@ -55,9 +55,9 @@ def full_waits_in(root):
 
 
 def test_later_items_meet_the_finding_and_prove_nothing(tmp_path):
-    result = search_in(tmp_path / "a", pool_with(stalls_after_kill), budget_s=120, limit_s=120)
-    assert full_waits_in(tmp_path / "a") == names_in(result, ItemState.FAILED) == OF_KILLS[:1]
-    assert [item.name for item in result.checklist if item.has_met_finding] == OF_KILLS[1:]
+    result = search_in(tmp_path / "a", pool_with(stalls_after_kill), budget_s=50, limit_s=50)
+    assert full_waits_in(tmp_path / "a") == names_in(result, ItemState.FAILED) == ["leader-killed"]
+    assert {item.name for item in result.checklist if item.has_met_finding} == {*OF_KILLS} - {"leader-killed"}
     assert names_in(result, ItemState.PASSED) == ["replication"]
     assert ([finding.title for finding in result.findings], result.unknown) == (["majority-stalls after kill"], [])
     assert "1 passed, 1 failed (finding 1), 7 met finding 1, 10 not tested" in format_summary("s", result)
@@ -93,11 +93,12 @@ def test_a_new_signature_is_a_finding_only_after_the_full_wait(tmp_path, is_only
     assert Path(runs[0].summary.run_directory).exists() == is_only_slow
 
 
-def test_an_accepted_outage_shortens_no_wait(tmp_path):
+def test_an_accepted_outage_spares_no_item_its_full_wait(tmp_path):
     search_in(tmp_path / "a", pool_with(stalls_after_kill), budget_s=10)
     pool = pool_with(stalls_after_kill)
     result = search_in(tmp_path / "b", pool, budget_s=10, findings=accept_all(tmp_path / "a"))
-    assert result.accepted and not any(job.trial.outage_wait_s for job in pool.started)
+    assert result.accepted and sorted(full_waits_in(tmp_path / "b")) == sorted(OF_KILLS)
+    assert not any(job.trial.outage_wait_s for job in pool.started if not job.place)
 
 
 def test_wrong_data_in_a_trial_that_ended_early_is_a_finding_whose_entry_has_the_full_wait(tmp_path):

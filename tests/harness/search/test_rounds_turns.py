@@ -78,10 +78,10 @@ def test_every_second_counted_trial_has_rounds(tmp_path):
     assert [type(ran.purpose) for ran in ran_in(tmp_path / "a")[-4:]] == [Drawn, DrawnRounds] * 2
 
 
-def test_the_first_rounds_precede_the_shrinking_of_a_finding(tmp_path):
+def test_rounds_do_not_wait_until_a_finding_is_explained(tmp_path):
     search_in(tmp_path / "a", PoolWithRounds(loses_after_kill), budget_s=9, seed=1)
     purposes = [type(ran.purpose) for ran in ran_in(tmp_path / "a")]
-    assert purposes[: purposes.index(Study)][-3:] == [Drawn, DrawnRounds, DrawnRounds]
+    assert Study in purposes[purposes.index(DrawnRounds) :]
 
 
 def test_a_finding_of_rounds_is_shrunk_to_its_rounds_and_writes_and_retried(tmp_path):

@@ -62,7 +62,6 @@ def run_checklist(
             tried.add(name)
             replays = {name: dict.fromkeys(of_item.signatures, run.summary.replay)}
             yield from (shown for shown in checklist.shown(replays) if shown.name == name)
-    checklist.exclude(opening.excluded)
     checklist.end()
     yield from (shown for shown in checklist.shown({}) if shown.name not in tried)
 
@@ -97,12 +96,10 @@ def _finished_runs(
 
 
 def _next_trial(opening: Opening, space: Space, running: Collection[str]) -> ItemTrial | None:
-    """The first two items run alone, because the plans of the others depend on their results."""
+    """Some items run alone, because the plans of later ones depend on their results."""
     if ItemName.REPLICATION in running or ItemName.FOLLOWER_DOWN in running:
         return None
-    if item := opening.next_quick_trial(space):
-        return item
-    return None if running else opening.further_trial(space)
+    return opening.next_first_try(space)
 
 
 def probed_facts(space: Space) -> Facts:

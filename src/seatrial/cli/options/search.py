@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 Budget = Annotated[
     str | None,
     Option(
-        help="Start random trials for this much wall time. The checklist and the findings take further time, which "
-        "the first line states. Default without --repeat: --time-limit, or 10m."
+        help="Start random trials for this much wall time. It limits nothing else. Default without --repeat: "
+        "--time-limit, or 10m."
     ),
 ]
 Limit = Annotated[
@@ -43,7 +43,7 @@ Findings = Annotated[
 ]
 Resume = Annotated[
     Path | None,
-    Option(help="Continue the search in this directory with its next seeds, or count the trials in this file."),
+    Option(help="Continue the search in this directory with its other items and seeds, or count trials in this file."),
 ]
 
 
@@ -69,6 +69,13 @@ def search(
     time_limit: Limit = None,
     fail_fast: FailFast = False,
     repeat: Annotated[int | None, Option(help="Run at most this many trials.")] = None,
+    item: Annotated[
+        list[str] | None, Option(help="Run only this item of the checklist, and no random trial. Repeatable.")
+    ] = None,
+    shard: Annotated[
+        str | None,
+        Option(help="Run only part I/N of the items and random trials. `seatrial merge` combines the parts."),
+    ] = None,
     jobs: Jobs = None,
     on: Annotated[str | None, Option(help="Distribute the trials over the workers of this Dask scheduler.")] = None,
     out: Annotated[Path | None, Option(help="The directory for findings. Default: a new one under runs/.")] = None,
@@ -95,8 +102,13 @@ def search(
 
     limit = TimeLimit(RealClock(), _seconds_of(time_limit))  # It includes the time of the imports below.
     from seatrial.cli.search_command import search_command
+    from seatrial.harness.search.checklist.selection import Selection
     from seatrial.harness.trial.runners.repeat import Repeats
 
+    if item and (budget or shard or repeat is not None):
+        raise BadTrial("--item runs only the items that it names; omit --budget, --repeat and --shard")
+    selection = Selection.of(shard, item or ())
+    repeat = selection.part_of_trials(repeat)
     if budget is None and repeat is None:
         budget = time_limit or "10m"
     budget_s = None if budget is None else parse_duration(budget)
@@ -113,6 +125,7 @@ def search(
         lcov=lcov,
         resume=resume,
         limit=limit,
+        selection=selection,
         fails_fast=fail_fast,
     )
 

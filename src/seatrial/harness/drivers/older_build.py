@@ -37,7 +37,7 @@ _WRAPPER_ARGUMENT: Final = re.compile(r"-.*|\w+=.*|\d[\d.,-]*[smhd]?|0x\w+")
 _DIRECTORY_OPTIONS: Final = ("-C", "--chdir")  # of `env`
 _OPTION_BEFORE_VALUE: Final = re.compile(r"-[A-Za-z]|--[\w-]+")
 _ASSIGNMENT: Final = re.compile(r"[\w.-]+=")
-_INTERPRETER: Final = re.compile(r"(python|pypy)[\d.]*|(ba|da|k|z)?sh|node|ruby|perl|java|uv|poetry|npx|deno|bun")
+INTERPRETER: Final = re.compile(r"(python|pypy)[\d.]*|(ba|da|k|z)?sh|node|ruby|perl|java|uv|poetry|npx|deno|bun")
 
 Create = Callable[[str, str | None, Mapping[str, Any]], Driver]  # from a system, its version and its options
 
@@ -145,10 +145,10 @@ def _place_of(program: Path, words: Sequence[str]) -> int | None:
         return names.index(program.name)
     if first == len(words) or (first and _OPTION_BEFORE_VALUE.fullmatch(words[first - 1])):  # It may be a value.
         return None
-    if not _INTERPRETER.fullmatch(names[first]):
+    if not INTERPRETER.fullmatch(names[first]):
         may_be_wrapper = any(shutil.which(word) for word in words[first + 1 :] if word.startswith("/"))
         return None if may_be_wrapper else first
-    if _INTERPRETER.fullmatch(program.name):
+    if INTERPRETER.fullmatch(program.name):
         return first
     scripts = [at for at, name in enumerate(names) if program.suffix and name.endswith(program.suffix)]
     return scripts[0] if len(scripts) == 1 else None

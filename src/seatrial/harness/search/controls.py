@@ -5,6 +5,7 @@ Invariant: a failure ends as reported, as accepted, or as listed with its direct
 
 from __future__ import annotations
 
+import math
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -92,7 +93,7 @@ class Controls:
 
     def _queue(self, task: Task, control: Control, doubted: RunSummary, trials: Sequence[Trial]) -> Control:
         stand_ins = (*task.stand_ins, StandIn(control, doubted, trials[1:]))
-        self.stand_ins.append(replace(task, trial=trials[0], decides=True, stand_ins=stand_ins))
+        self.stand_ins.append(replace(task, trial=trials[0], share_s=math.inf, stand_ins=stand_ins))
         return control
 
     def queue_comparisons(self, task: Task, run: Finished) -> None:

@@ -6,6 +6,7 @@ Invariant: a finding is announced only after it is in the journal and in finding
 from __future__ import annotations
 
 import hashlib
+import math
 import os
 import uuid
 from collections.abc import Callable
@@ -18,16 +19,18 @@ from msgspec import structs
 
 from seatrial.harness.search import cut_runs
 from seatrial.harness.search.agenda import Agenda
+from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.checklist.opening import planned_items, with_evidence
+from seatrial.harness.search.checklist.selection import WHOLE_SEARCH, Selection
 from seatrial.harness.search.controls import reason_to_leave_engine
-from seatrial.harness.search.draw.cohorts import may_have_cohorts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.examination import examine, is_worth_keeping
 from seatrial.harness.search.kept_runs import KeptRuns
+from seatrial.harness.search.passed_items import PassedItems, digest_of_settings
 from seatrial.harness.search.present.progress import Progress, Status
 from seatrial.harness.search.present.reports import Reports
 from seatrial.harness.search.probes import first_facts
-from seatrial.harness.search.record.campaign import Campaign, attempt_of
+from seatrial.harness.search.record.campaign import Campaign, attempt_of, examination_of
 from seatrial.harness.search.record.directory import remove_run
 from seatrial.harness.search.record.journal import JOURNAL, Began, Ended, JournalWriter, Saved, Spent, place_of_copy
 from seatrial.harness.search.record.memory import MEMORY
@@ -47,8 +50,10 @@ from seatrial.harness.search.work.purposes import (
 from seatrial.harness.search.work.tasks import Phase, Task
 from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit, sufficient_limit_s
 from seatrial.harness.trial.runners.finished import Finished
-from seatrial.harness.trial.runners.repeat import TRIES, Job, Pool, Repeats, abandoned
+from seatrial.harness.trial.runners.repeat import TRIES, Job, Pool, Repeats, abandoned, directory_of
+from seatrial.harness.trial.settings.facts import Topic
 from seatrial.inputs.plugins import file_of
+from seatrial.text.wording import plural
 
 SAVE_EVERY_S: Final = 10.0
 TICK_S: Final = 1.0
@@ -72,29 +77,31 @@ class Coordinator:
         limit: TimeLimit,
         progress: Progress,
         host_cpu_s: Callable[[], float] = lambda: 0,
+        selection: Selection = WHOLE_SEARCH,
         fails_fast: bool = False,
     ) -> None:
-        began = _beginning_of(space, repeats, earlier)
+        began = _beginning_of(space, repeats, earlier, selection)
         self.campaign = Campaign.of(began, earlier.totals)
         self.reports = Reports(self.campaign, began, root, len(earlier.memory.rounds))
         self.accounts = Accounts(
             limit,
             repeats.budget_s,
             has_checklist=any(not item.obstacle for item in began.checklist),
-            has_cohorts=repeats.runs is None and may_have_cohorts(space),
             stored=len(earlier.stored),
         )
         self._state = SearchState(
             first_space=space, space=space, campaign=self.campaign, accounts=self.accounts, note=progress.note
         )
-        self._agenda = Agenda(self._state, repeats, earlier.memory, lambda: pool.width, fails_fast=fails_fast)
+        self._agenda = Agenda(
+            self._state, repeats, earlier.memory, lambda: pool.width, selection=selection, fails_fast=fails_fast
+        )
+        self._passed_items = PassedItems(self.campaign)
         self._kept_runs = KeptRuns(self.campaign, limit, self.accounts, progress.note)
         self._repeats, self._earlier, self._root = repeats, earlier, root
         self._pool, self._limit, self._progress = pool, limit, progress
         self._jobs: dict[Task, Job] = {}  # those that are running
         self._places = (f"retry-{number}" for number in count(1))
         self._longest_s = 0.0  # of a run that has ended
-        self._items_s: list[float] = []  # the durations of the items' runs
         self._announced: set[str] = set()
         self._has_new_explanations = False
         self._host_cpu_s = host_cpu_s
@@ -116,6 +123,7 @@ class Coordinator:
     def run(self) -> Ended:
         """Work until the agenda has no more tasks, or until the time limit. Raises CannotSearch."""
         self._build_cpu_s = self._host_cpu_s() - self._cpu_before_build_s
+        self._keep_passed_items()
         self.accounts.start()
         self._state.follow_facts()
         try:
@@ -132,17 +140,26 @@ class Coordinator:
         self._remove_unfinished_runs()
         return self._with_omissions(Ended(has_failed_fast=self._agenda.is_failing_fast))
 
+    def _keep_passed_items(self) -> None:
+        """An item that the user has named runs again."""
+        began = self.reports.began
+        if not began.chosen_items and (kept := self._passed_items.keep(self._earlier.journals, began.settings)):
+            self._progress.note(f"keeping {plural(len(kept), 'item')} that passed with the same program and settings")
+
     def _with_omissions(self, ended: Ended) -> Ended:
-        """Add why the rounds or some items have had no trial, and the time that the other items would have needed."""
-        if not ended.has_failed_fast:
+        """Add why the rounds have had no trial, and the time that the unfinished items would have needed."""
+        checklist, now_s = self.campaign.checklist, self._limit.spent_s
+        cut = [task for task in self._state.running if isinstance(task.purpose, Item)]
+        put_off = self._agenda.opening.unfinished
+        ended = structs.replace(ended, put_off_items=put_off)
+        if not (ended.has_failed_fast or self.campaign.chosen_items):
             ended = structs.replace(ended, why_no_rounds=self._agenda.rounds.why_none())
-        excluded, checklist, now_s = dict(self._agenda.excluded_items), self.campaign.checklist, self._limit.spent_s
-        unfinished = set(checklist.pending).difference(excluded)
+        unfinished = {*checklist.pending, *put_off}
         if ended.has_failed_fast or checklist.accepts_no_write or not unfinished:
-            return structs.replace(ended, excluded_items=excluded)
-        cut_s = [now_s - task.began_s for task in self._state.running if isinstance(task.purpose, Item)]
-        limit_s = sufficient_limit_s(now_s, self._items_s, cut_s, len(unfinished), len(self._state.running))
-        return structs.replace(ended, excluded_items=excluded, sufficient_limit_s=limit_s)
+            return ended
+        cut_s = [now_s - task.began_s for task in cut]
+        limit_s = sufficient_limit_s(now_s, self._agenda.items_s, cut_s, len(unfinished), len(self._state.running))
+        return structs.replace(ended, sufficient_limit_s=limit_s)
 
     def conclude(self, ended: Ended) -> SearchResult:
         """Write the final reports. Raises OSError."""
@@ -168,7 +185,7 @@ class Coordinator:
         if self._agenda.is_failing_fast:  # The other runs are abandoned, unless they keep every worker from it.
             return any(map(_is_awaited_by_follow_up, running)) or len(running) >= width
         is_explaining = any(isinstance(task.purpose, Study) for task in running)
-        if self._has_new_explanations and running and not is_explaining:
+        if self._has_new_explanations and running and not is_explaining and self._agenda.follow_up.is_idle:
             self._has_new_explanations = False
             self._kept_runs.complete()
         return bool(running)
@@ -188,6 +205,7 @@ class Coordinator:
             completes=False,
             place=place + "-probe" if isinstance(purpose, Probe) else place,
             budget_s=self._repeats.budget_s,
+            timeout_s=task.share_s,
             ends_if_slow=may_give_up and trial.runs_in.has_engine and not isinstance(purpose, Retry),
             keeps_going=self._excuses_anomalies,
             suspect=task.stand_ins[-1].doubted if is_alone else None,
@@ -210,9 +228,12 @@ class Coordinator:
             self.accounts.refund(task, preparing_s / seconds)
             seconds -= preparing_s
         self._longest_s = max(self._longest_s, seconds)
-        if isinstance(task.purpose, Item):
-            self._items_s.append(seconds)
         agenda.note_end(task, seconds)
+        if isinstance(task.purpose, Item):
+            if run.lost and not run.lost.has_died and task.share_s < math.inf:
+                self._put_off(task.purpose.name, task, job, seconds)
+                return
+            self._passed_items.note_files(task.purpose.name, examination_of(run).files)
         replaced_by = agenda.controls.queue_stand_in(task, run)
         is_probe = isinstance(task.purpose, Probe)
         if is_probe and not replaced_by:  # The record has its conclusion, for which it reads the run's directory.
@@ -238,6 +259,14 @@ class Coordinator:
         self._has_new_explanations |= isinstance(task.purpose, Study)
         self._announce(task)
         self._require_progress()
+
+    def _put_off(self, name: str, task: Task, job: Job, seconds: float) -> None:
+        """Deal with a first try that has exceeded its share of the time."""
+        if not self._record_damage(task, job):
+            remove_run(directory_of(job, self._root).root)
+        if self.campaign.checklist.result_of(name).state is not ItemState.FAILED:
+            self._agenda.opening.note_cut(name)
+            self._progress.note(f"putting off the item {name}, whose first try took more than {seconds:.0f} s")
 
     def _require_progress(self) -> None:
         """A trial does not count if the system cannot start with its number of nodes."""
@@ -311,7 +340,7 @@ class Coordinator:
             self._save()
         status = Status(
             spent_s=self._limit.spent_s,
-            left_s=self.accounts.ends_within_s(is_opening=self._agenda.is_opening),
+            left_s=self.accounts.ends_within_s(),
             totals=self.campaign.totals,
             accounts=self.accounts,
             running=self._jobs,
@@ -335,8 +364,10 @@ def _digest_of_description(system: str) -> str:
     return hashlib.sha256(b" ".join(file.read_bytes().split())).hexdigest()[:4]
 
 
-def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier) -> Began:
+def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier, selection: Selection) -> Began:
     obstacle = "" if repeats.runs is None else "--repeat runs only random trials; omit it to run the checklist"
+    items = planned_items(space, space.base.seed + earlier.memory.drawn, obstacle)
+    facts = first_facts(space)
     return Began(
         id=uuid.uuid4().hex,
         driver=space.driver.name,
@@ -349,7 +380,10 @@ def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier) -> Began:
         stored=earlier.stored,
         given=earlier.given,
         of_stress=earlier.of_stress,
-        checklist=planned_items(space, space.base.seed + earlier.memory.drawn, obstacle),
-        facts=first_facts(space),
+        checklist=selection.items_of(items, knows_leader=any(fact.topic is Topic.LEADER for fact in facts)),
+        facts=facts,
+        shard=selection.shard,
+        chosen_items=selection.items,
+        settings="" if repeats.on else digest_of_settings(space.base),  # The files of other hosts cannot be compared.
         majority_serves=space.driver.majority_serves,
     )

@@ -54,11 +54,16 @@ class FollowUp:
             return None
         for inquiry in self._due(only_worst=only_worst, only_objects=decides):
             if task := inquiry.next_task():
-                task.decides = decides
                 return task
             if inquiry.is_finished:  # It needed no run, and others may be due now.
                 return self.next_task(only_worst=only_worst)
         return None
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it has no more runs for now, so that the findings' kept runs are final."""
+        has_time = self._state.accounts.has_time(Phase.FOLLOWING_UP)
+        return not (has_time and any(self._due(only_worst=False, only_objects=False)))
 
     def _objects_decide(self) -> bool:
         """Return whether only shrinking can show that the failed objects, which are all there is, are accepted."""

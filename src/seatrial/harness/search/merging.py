@@ -1,4 +1,4 @@
-"""Combines the directories of several searches of one system, such as those of a CI matrix, from their journals."""
+"""Combines the directories of several searches of one system, such as shards, from their journals."""
 
 from __future__ import annotations
 
@@ -13,18 +13,33 @@ from msgspec import structs
 
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist.items import Checklist
+from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.findings.finding_set import FindingSet
 from seatrial.harness.search.findings.stored_findings import joined
 from seatrial.harness.search.present.reports import UNFINISHED, Reports
 from seatrial.harness.search.record.campaign import Campaign
 from seatrial.harness.search.record.directory import run_in
-from seatrial.harness.search.record.journal import JOURNAL, Decided, Ended, Journal, Ran, Record, Studied, journals_in
+from seatrial.harness.search.record.journal import (
+    FORMAT,
+    JOURNAL,
+    PARTS,
+    Decided,
+    Ended,
+    Journal,
+    JournalWriter,
+    Ran,
+    Record,
+    Studied,
+    journals_in,
+    own_journals,
+)
 from seatrial.harness.search.record.memory import MEMORY, Memory
 from seatrial.harness.search.resuming import copy_journals, counted_once, latest_of, replayed, totals_of
 from seatrial.harness.search.work.purposes import Cohort, Drawn, DrawnRounds
 from seatrial.harness.trial.judge.verdict import relocate
 from seatrial.harness.trial.settings.model import BadTrial
+from seatrial.inputs.shards import describe_missing
 from seatrial.inputs.system_names import shown_name
 
 
@@ -34,10 +49,9 @@ def journals_to_merge(directories: Sequence[Path]) -> list[Journal]:
     for directory in directories:
         if not directory.is_dir():
             raise BadTrial(f"{directory} is not a directory")
-        journal = Journal.open(directory / JOURNAL)
-        if journal is None:
+        if not (journals := own_journals(directory)):
             raise BadTrial(f"{directory} has no {JOURNAL}; only the directory of a search that wrote one can be merged")
-        by_id[journal.began.id] = journal
+        by_id |= {journal.began.id: journal for journal in journals}
     systems = sorted({_system_of(journal) for journal in by_id.values()})
     if len(systems) > 1:
         raise BadTrial(f"the searches tested different systems: {'; '.join(systems)}")
@@ -53,7 +67,7 @@ def _require_same_description(journals: Sequence[Journal]) -> None:
         if not all(marks):
             marks = [Path(journal.began.base.system).name for journal in (first, other)]
         if marks[0] != marks[1]:
-            names = f"{first.path.parent} and {other.path.parent}"
+            names = f"{first.root} and {other.root}"
             raise BadTrial(f"{names} tested different descriptions of the system; give each search the same file")
 
 
@@ -64,16 +78,19 @@ def _system_of(journal: Journal) -> str:
 
 
 def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
-    """Copy the runs that are kept to `root`. Return the reports, and why any search had no verdict."""
+    """Copy the journals and the kept runs to `root`. Return the reports, and why the searches give no verdict."""
     beginnings = [journal.began for journal in journals]
     continued = {earlier for began in beginnings for earlier in began.earlier}
-    nearby = journals_in(*(journal.path.parent for journal in journals))
+    nearby = journals_in(*(journal.root for journal in journals))
     earlier = [journal for journal in nearby if journal.began.id in continued]
+    items = [item for began in beginnings for item in began.checklist]
+    has_only_items = all(began.chosen_items for began in beginnings)
     campaign = Campaign(
         kinds=dict.fromkeys(kind for began in beginnings for kind in began.kinds),
         required=dict.fromkeys(kind for began in beginnings for kind in began.required),
+        chosen_items=dict.fromkeys(name for began in beginnings if has_only_items for name in began.chosen_items),
         findings=FindingSet(joined(*(began.stored for began in beginnings))),
-        checklist=Checklist(item for began in beginnings for item in began.checklist),
+        checklist=Checklist(sorted(items, key=lambda item: list(CHECKLIST).index(ItemName(item.name)))),
         facts=Facts(beginnings[0].facts),
         totals=totals_of(earlier),
     )
@@ -83,7 +100,11 @@ def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
     merged = campaign.findings
     for journal in journals:
         campaign.findings = FindingSet(merged.stored)  # Each search has kept only the runs of its own findings.
+        part = JournalWriter(
+            [root / PARTS / f"{journal.began.id}.jsonl"], structs.replace(journal.began, format=FORMAT)
+        )
         for record in _moved(journal, root, sources):
+            part.append(record)
             if isinstance(record, Ran):
                 record = counted_once(record, counted)
             campaign.apply(record)
@@ -92,8 +113,10 @@ def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
     _memory_after([*earlier, *journals]).save(root / MEMORY)
     for directory in {example.directory for example in campaign.examples}:
         _copy_run(sources[directory], RunDirectory(directory))
-    copy_journals([*earlier, *journals], root)
-    return Reports(campaign, beginnings[0], root), "; ".join(filter(None, map(_shortcoming_of, journals)))
+    copy_journals(earlier, root)
+    missing = describe_missing(began.shard for began in beginnings if began.shard)
+    reasons = [missing, *map(_shortcoming_of, journals)]
+    return Reports(campaign, structs.replace(beginnings[0], shard=None), root), "; ".join(filter(None, reasons))
 
 
 def _memory_after(journals: Sequence[Journal]) -> Memory:
@@ -122,7 +145,8 @@ def _memory_after(journals: Sequence[Journal]) -> Memory:
 def _shortcoming_of(journal: Journal) -> str:
     problem = next((record.problem for record in journal.records() if isinstance(record, Ended)), UNFINISHED)
     reason = problem or replayed(journal).shortcoming()
-    return reason and f"{journal.path.parent}: {reason}"
+    shard = f" (shard {journal.began.shard})" if journal.began.shard else ""
+    return reason and f"{journal.root}{shard}: {reason}"
 
 
 def _require_same_acceptance(journals: Sequence[Journal]) -> None:
@@ -134,7 +158,7 @@ def _require_same_acceptance(journals: Sequence[Journal]) -> None:
 
     for other in others:
         if accepted_by(other) != accepted_by(first):
-            names = f"{first.path.parent} and {other.path.parent}"
+            names = f"{first.root} and {other.root}"
             raise BadTrial(f"{names} accepted different findings; give each search the same --findings")
 
 
@@ -144,7 +168,7 @@ def _moved(journal: Journal, root: Path, sources: dict[Path, Path]) -> Iterator[
     for record in journal.records():
         if isinstance(record, Ran):
             run = RunDirectory(root / f"retry-{len(sources) + 1}" / f"seed-{record.trial.seed}")
-            sources[run.root] = run_in(journal.path.parent, record.summary.run_directory).root
+            sources[run.root] = run_in(journal.root, record.summary.run_directory).root
             places[record.summary.run_directory] = str(run.root)
             summary = structs.replace(record.summary, run_directory=str(run.root), replay=_replay_of(run))
             yield structs.replace(record, summary=summary)

@@ -9,11 +9,8 @@ from seatrial.harness.search.draw.rounds import may_have_rounds, obstacle_to_rou
 from seatrial.harness.search.record.rounds_tally import avoided_by_rounds
 from seatrial.harness.search.state import SearchState
 from seatrial.harness.search.work.purposes import Drawn, DrawnRounds
-from seatrial.harness.search.work.tasks import Phase, Task
+from seatrial.harness.search.work.tasks import Task
 
-# So many trials precede the follow-up of a finding, which can take long. They get only a share of the budget.
-FIRST_TRIALS: Final = 12
-FIRST_TRIALS_SHARE: Final = 0.2
 TRIALS_IN_VAIN_MAX: Final = 4
 
 
@@ -49,15 +46,6 @@ class RoundsTurns:
         if self._counts_trials and self._state.campaign.shortcoming():
             return False
         return self._projected_s(DrawnRounds) < self._projected_s(Drawn) and self._is_possible
-
-    @property
-    def is_early(self) -> bool:
-        """Whether the next of them still precedes the follow-up of findings."""
-        if self._counts_trials:
-            return self.is_due
-        started = self._ended[DrawnRounds].runs + self._running(DrawnRounds)
-        share_s = FIRST_TRIALS_SHARE * self._state.accounts.allowed_s(Phase.DRAWING)
-        return started < FIRST_TRIALS and self._projected_s(DrawnRounds) < share_s and self._is_possible
 
     @property
     def _is_possible(self) -> bool:

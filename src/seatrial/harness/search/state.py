@@ -9,6 +9,7 @@ from msgspec import structs
 
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.checklist.item_runs import has_acknowledged_write
+from seatrial.harness.search.checklist.opening import lost_items
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.record.campaign import Campaign
 from seatrial.harness.search.record.journal import ChecklistResumed, Moved
@@ -54,7 +55,8 @@ class SearchState:
             self.note("resuming the checklist, because another trial has had a write acknowledged")
 
     def leave_engine(self, reason: str) -> None:
-        self.space = self.space.without_engine
+        before, self.space = self.space, self.space.without_engine
+        lost = lost_items(self.campaign.checklist.items, before, self.space)
         environment, reason = self.space.base.environment, f"{' '.join(reason.split()):.400}"
-        self.campaign.record(Moved(environment=environment, reason=reason))
+        self.campaign.record(Moved(environment=environment, reason=reason, lost_items=lost))
         self.note(f"continuing with --env {environment}: {reason}")

@@ -56,7 +56,7 @@ def test_the_list_is_complete_before_its_one_bug_is_shrunk(tmp_path, width):
     result = search_in(tmp_path / "a", pool, budget_s=10)
     assert names_in(result, ItemState.FAILED) == OF_KILLS
     assert len(result.findings) == 1
-    assert [job.seed // 1_000_000 for job in pool.started[:9]] == [1, 2, 8, 3, 6, 10, 12, 13, 17]
+    assert [job.seed // 1_000_000 for job in pool.started[:9]] == [1, 3, 6, 2, 8, 13, 10, 12, 17]
     assert replayed(journals_in(tmp_path / "a")[0]).shown_checklist() == result.checklist
     assert "FAILED      all nodes restart" in format_summary("s", result, verbose=True)
     assert "&lt;b&gt;seen" in (tmp_path / "a" / result.report).read_text()
@@ -86,7 +86,7 @@ def test_an_untested_item_prevents_valid_if_its_fault_cannot_work_or_writes_stal
     assert (result.validity, result.reason.endswith("the remedy")) == (validity, validity == "UNKNOWN")
 
 
-@pytest.mark.parametrize(("quota", "writes"), [(4096, [1200, 2048]), (100_000, [1200, 12_000])])
+@pytest.mark.parametrize(("quota", "writes"), [(4096, [200, 1200, 2048]), (100_000, [200, 1200, 12_000])])
 def test_the_writes_for_a_snapshot_stay_within_a_declared_quota(quota, writes, tmp_path):
     pool = pool_of(shown=ItemEvidence(Needs.UNMET, "none", lack=Lack.SNAPSHOT))
     pool.driver = type("WithQuota", (Driver,), {"write_quota": quota})()
@@ -127,12 +127,12 @@ def test_a_merged_item_has_failed_if_any_of_its_runs_has(tmp_path):
 @pytest.mark.parametrize(
     ("budget_s", "environment", "writes"),
     [
-        (10, "exact", [1200]),
-        (60, "exact", [1200, 12_000]),
-        (70, "local", [1200, 5_500, 12_000]),
+        (1, "exact", [200, 1200, 12_000]),
+        (60, "exact", [200, 1200, 12_000]),
+        (70, "local", [200, 1200, 5_500, 12_000]),
     ],
 )
-def test_a_long_search_writes_more_if_it_saw_no_snapshot(tmp_path, budget_s, environment, writes):
+def test_a_search_writes_more_if_it_saw_no_snapshot_whatever_its_budget(tmp_path, budget_s, environment, writes):
     pool = pool_of(shown=ItemEvidence(Needs.UNMET, "none", lack=Lack.SNAPSHOT))
     pool.base = structs.replace(pool.base, environment=environment)
     pool.seconds_of = lambda job: budget_s / 20
@@ -249,7 +249,7 @@ def test_a_checklist_without_a_write_resumes_once_another_trial_gets_one(tmp_pat
 def test_the_writes_of_an_item_that_ends_before_the_first_one_count_too(tmp_path):
     def only_the_second_item_writes(job, run):
         doubts = (Doubt(DoubtKind.CONDITION, "no write", NOTHING_ACKNOWLEDGED),) * (job.seed == 1_000_000)
-        writes = (Count(CountKind.WRITES, "", 5),) * (job.seed == 2_000_000)
+        writes = (Count(CountKind.WRITES, "", 5),) * (job.seed == 3_000_000)
         return replace(run, summary=structs.replace(run.summary, doubts=doubts, established=writes))
 
     pool = SimulatedPool(width=2, spoils=only_the_second_item_writes)

@@ -11,12 +11,15 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import NEED_LEADER
+from seatrial.harness.search.checklist.item_runs import ItemRun
 from seatrial.harness.search.checklist.items import Checklist
-from seatrial.harness.search.checklist.opening import Opening, planned_items, trial_of
+from seatrial.harness.search.checklist.opening import Opening, lost_items, planned_items, shows_snapshots, trial_of
 from seatrial.harness.search.checklist.table import ItemName
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space, similar_trials
+from seatrial.harness.search.findings.item_evidence import ItemEvidence, Needs
 from seatrial.harness.search.record.campaign import Campaign
+from seatrial.harness.search.record.journal import Moved
 from seatrial.harness.search.record.memory import Memory
 from seatrial.harness.search.schedule import next_trial
 from seatrial.harness.trial.settings.episode_load import load_shape_of
@@ -113,7 +116,7 @@ def first_trials(tmp_path, lines, **options):
     (file := tmp_path / "s.toml").write_text(f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{STATUS}\n{lines}')
     space = Space.of({"system": str(file), "environment": "local", "seed": 1, **options})
     opening = Opening(Checklist(planned_items(space, 1)), Facts())
-    return dict(iter(lambda: opening.next_quick_trial(space), None))
+    return dict(iter(lambda: opening.next_first_try(space), None))
 
 
 TRANSFERS = """
@@ -126,11 +129,37 @@ operations.remove_member = "http://{{peer_address}}/remove"
 @pytest.mark.parametrize(("threshold", "writes_max"), [(50, 250), (2000, 2200), (9000, 1200)])
 def test_each_transfer_of_state_waits_for_a_snapshot(tmp_path, threshold, writes_max):
     trials = first_trials(tmp_path, TRANSFERS.format(threshold=threshold))
-    assert list(trials).index("snapshot") == 2
+    assert list(trials).index("follower-down") < list(trials).index("snapshot")
     assert [name for name, trial in trials.items() if trial.tunables] == ["snapshot", "member-replaced"]
     for name in ("snapshot", "member-replaced"):
         waits = [fault.snapshot_wait for fault in FaultPlan.from_data(trials[name].plan).faults if fault.snapshot_wait]
         assert trials[name].tunables == {"snapshot_every": str(threshold)} and waits[0].writes_max == writes_max
+
+
+@pytest.mark.parametrize(
+    ("line", "logged", "is_shown"),
+    [
+        ("tunables.batch = [64, 4]", ["snapshots are disabled", "elected leader"], False),
+        ("tunables.snapshot_every = [1000, 50]", [], True),
+        ('operations.compact = "http://{peer_address}/compact"', [], True),
+        ('log_events.snapshot-installed = "restored"', [], True),
+        ("", ["took a snapshot at index #"], True),
+    ],
+)
+def test_a_tunable_an_operation_or_a_log_shows_that_a_system_takes_snapshots(tmp_path, line, logged, is_shown):
+    assert shows_snapshots(space_of(tmp_path, "all", line=line), logged) is is_shown
+
+
+def test_an_item_whose_fault_is_lost_with_the_engine_prevents_valid_whatever_its_trial_shows(tmp_path):
+    before = dataclasses.replace(space_of(tmp_path, "kill"), base=structs.replace(BASE, faults=("kill", "fail-call")))
+    after = space_of(tmp_path, "kill")
+    checklist = Checklist(planned_items(before, 1))
+    campaign = Campaign(kinds=before.kinds, checklist=checklist)
+    campaign.apply(Moved(environment="local", reason="slow", lost_items=lost_items(checklist.items, before, after)))
+    for name in ("restart", "write-failed"):
+        checklist.add(name, ItemRun(evidence=ItemEvidence(Needs.MET)))
+    assert [checklist.result_of(name).state for name in ("restart", "write-failed")] == ["passed", "not tested"]
+    assert campaign.shortcoming().endswith("pass --env exact, or --faults all,-fail-call")
 
 
 def test_the_trial_of_each_item_is_valid(tmp_path):

@@ -23,13 +23,13 @@ KINDS = ["kill", "pause", "cut", "reset"]
     ("budget_s", "limit_s", "options", "end", "following_up_s"),
     [
         (20, math.inf, {}, "for at most 88 s", 60),
-        (20, math.inf, {"has_checklist": True}, "for at most 7 min after the checklist", 60),
+        (20, math.inf, {"has_checklist": True}, "for at most 3 min after the checklist", 60),
         (20, math.inf, {"stored": 2}, "for at most 4 min", 60),
         (600, math.inf, {}, "for at most 21 min", 600),
         (None, math.inf, {}, "for 5 trials", 60),
-        (100, 100, {"has_checklist": True}, "for at most 100 s", 45),
-        (150, 150, {}, "for at most 150 s", 67.5),
-        (20, 600, {}, "for at most 10 min", 520),
+        (100, 100, {"has_checklist": True}, "for at most 100 s", 90),
+        (150, 150, {}, "for at most 150 s", 135),
+        (20, 600, {}, "for at most 10 min", 540),
     ],
 )
 def test_the_accounts_follow_from_the_options(budget_s, limit_s, options, end, following_up_s):
@@ -65,11 +65,12 @@ def test_a_generated_search_ends_within_its_printed_time_plus_the_runs_that_have
     if limit_s < math.inf:
         assert pool.now_s <= limit_s - reporting_s(limit_s) + 1e-3
     else:
-        beyond_budget_s = max(0, search.accounts.spent_s(Phase.DRAWING) - search.accounts.allowed_s(Phase.DRAWING))
-        assert pool.now_s - search.accounts.spent_s(Phase.DECIDING) - beyond_budget_s <= printed_s + longest_s
-        assert beyond_budget_s <= longest_s
+        accounts = search.accounts
+        assert pool.now_s - accounts.spent_s(Phase.DECIDING) <= printed_s + 3 * longest_s
+        for phase in (Phase.OPENING, Phase.DRAWING, Phase.FOLLOWING_UP):
+            assert accounts.spent_s(phase) <= accounts.allowed_s(phase) + longest_s
         items = sum(isinstance(ran.purpose, Item) for ran in ran_in(tmp_path / "out"))
-        assert search.accounts.spent_s(Phase.DECIDING) <= (items + 1) * longest_s  # They and the first drawn trial.
+        assert search.accounts.spent_s(Phase.DECIDING) <= items * longest_s
         assert Drawn(0) in [ran.purpose for ran in ran_in(tmp_path / "out")]
 
 
@@ -97,4 +98,4 @@ def test_disassembling_takes_nothing_from_the_budget(tmp_path):
         pool.seconds_of = lambda job: 30 if job.seed == 0 else 2
         return search_in(root, pool, budget_s=7, runs=99).trials
 
-    assert (drawn(tmp_path / "a", 0), drawn(tmp_path / "b", 28)) == (1, 5)
+    assert (drawn(tmp_path / "a", 0), drawn(tmp_path / "b", 28)) == (1, 4)

@@ -31,6 +31,7 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist import needs
 from seatrial.harness.search.checklist.needs import Need, Nodes
 from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
+from seatrial.harness.search.checklist.used_files import used_files
 from seatrial.harness.search.draw.trials import DISK_FAULTS_OF_ITEMS
 from seatrial.harness.search.draw.workloads import REGISTER_WORKLOADS
 from seatrial.harness.search.findings.examination import Examination, Failure, examine
@@ -95,7 +96,8 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
     plan = FaultPlan.from_data(trial.plan)
     records = Records(plan, timeline, counts, witnesses, trial.workloads)
     evidence = _further_outage_before(examination.failures, records) or evidence_in(name, records)
-    return structs.replace(examination, item=evidence)
+    files = used_files(run, trial) if evidence.needs is Needs.MET else []
+    return structs.replace(examination, item=evidence, files=files)
 
 
 def admissible(counts: Sequence[Count], *, is_weak: bool, has_registers: bool) -> list[Count]:
@@ -182,7 +184,7 @@ def _why_disk_fault_cannot_work(records: Records) -> str:
     """Return why no attempt at the item's disk fault has reached the data of a node, with the remedy, or ""."""
     kinds = {fault.name for fault in DISK_FAULTS_OF_ITEMS}
     attempts = [event for event in records.run.evidence.faults if event.fault in kinds and _is_attempt(event)]
-    if not attempts or any(event.bit and "unused" not in (event.evidence or {}) for event in attempts):
+    if not attempts or any(map(_has_reached_data, attempts)):
         return ""
     last = attempts[-1]
     observation = (last.evidence or {}).get("note") or last.reason or "it had no effect"
@@ -190,6 +192,12 @@ def _why_disk_fault_cannot_work(records: Records) -> str:
         f"{last.fault} did not reach the data ({observation}); keep the data in the nodes' data directories, or if it "
         f"is only in memory, {how_to_set('survives_on_all_nodes', '[]')}, or else pass --faults all,-{last.fault}"
     )
+
+
+def _has_reached_data(attempt: FaultEvent) -> bool:
+    """A power failure takes effect by stopping a node, even if that node was seen to write no file."""
+    has_written_no_file = "unused" in (attempt.evidence or {})
+    return bool(attempt.bit) and not has_written_no_file
 
 
 def _is_attempt(event: FaultEvent) -> bool:

@@ -15,9 +15,10 @@ from seatrial.checkers.problems import Signature
 from seatrial.harness.search.checklist.item_runs import Gap, ItemRun
 from seatrial.harness.search.checklist.judging import ItemResult, ItemState, judge_item
 from seatrial.harness.search.checklist.table import ItemName
-from seatrial.harness.search.findings.item_evidence import Lack
+from seatrial.harness.search.findings.item_evidence import ItemEvidence, Lack, Needs
 
 NO_WRITE: Final = "the cluster accepted no write even without a fault; `seatrial doctor` shows its responses"
+EARLIER: Final = " (in an earlier search)"
 OUT_OF_TIME: Final = "its trial did not run in time; use `seatrial search` with a longer --time-limit"
 
 
@@ -78,24 +79,32 @@ class Checklist:
         if not run.effects:
             self.add_faultless(run.signatures)
 
+    def keep(self, name: str, detail: str) -> None:
+        """Note that an item has passed in an earlier search."""
+        evidence = ItemEvidence(Needs.MET, detail.removesuffix(EARLIER) + EARLIER)
+        self._runs.setdefault(name, []).append(ItemRun(evidence=evidence))
+
     def add_faultless(self, signatures: Iterable[Signature]) -> None:
         """Note the problems of a run without faults. The time of a problem is too vague to clear a run's faults."""
         self._faultless.update(signatures)
 
-    def exclude(self, reasons: Mapping[str, str]) -> None:
-        """Note the items that have turned out not to apply, each with the reason."""
+    def exclude(self, reasons: Mapping[str, str], lack: Lack | None = None) -> None:
+        """Note the items that can have no trial, each with the reason. Without a `lack`, they do not apply."""
         for name, reason in reasons.items():
-            self._runs.setdefault(name, []).append(Gap(reason))
+            self._runs.setdefault(name, []).append(Gap(reason, lack))
 
-    def end(self, problem: str = "") -> None:
-        """Note that no more runs follow. `problem` is the reason why the search ended early, if it did."""
+    def end(self, problem: str = "", put_off: Iterable[str] = ()) -> None:
+        """Note that no more runs follow, not even for the items that were `put_off`.
+
+        `problem` is the reason why the search ended early, if it did.
+        """
         if self.accepts_no_write:
             gap = Gap(NO_WRITE)
         elif problem:
             gap = Gap(f"the search ended before its trial did: {problem}")
         else:
             gap = Gap(OUT_OF_TIME, Lack.TIME)
-        for name in self.pending:
+        for name in dict.fromkeys([*self.pending, *put_off]):
             self._runs[name].append(gap)
 
     @property
@@ -114,10 +123,14 @@ class Checklist:
         Its fault cannot work, or writes have stalled in its trial. Any other item that is not tested has either met no
         such situation as it waits for, or could not see it.
         """
-        for item in self.items:
-            result = self.result_of(item.name)
-            if result.state is ItemState.NOT_TESTED and result.lack in (Lack.WORKING_FAULT, Lack.WRITES):
-                return f"the item {item.name} was not tested: {result.detail}"
+        lacks = (Lack.WORKING_FAULT, Lack.WRITES)
+        return self.first_untested(item.name for item in self.items if self.result_of(item.name).lack in lacks)
+
+    def first_untested(self, names: Iterable[str]) -> str:
+        """Return a clause on the first of these items that was not tested, or ""."""
+        for name in names:
+            if (result := self.result_of(name)).state is ItemState.NOT_TESTED:
+                return f"the item {name} was not tested: {result.detail}"
         return ""
 
     def shown(self, replays: Mapping[str, Mapping[Signature, str]]) -> list[ShownItem]:

@@ -76,6 +76,8 @@ def judge_item(name: str, runs_by_item: RunsByItem, faultless: Collection[Signat
     for record in records:
         if isinstance(record, Gap):
             gaps.append(record)
+            if record.lack is Lack.WORKING_FAULT:
+                break  # A later trial has run without the item's fault.
         elif gap := _gap_in(record):
             gaps.append(gap)
         else:

@@ -124,8 +124,7 @@ MINORITY_SAFE: Final = Need(
 )
 SNAPSHOT_TAKEN: Final = Need(
     {CountKind.SNAPSHOTS_RECEIVED: "", CountKind.SNAPSHOTS: "a snapshot was taken"},
-    "no log line or file showed a snapshot (a search sends thousands of writes only with a --budget of 1m or more, "
-    "which defaults to the --time-limit; that limit must be 5m or more)",
+    "no log line or file showed a snapshot",
     lack=Lack.SNAPSHOT,
     advice="declare a tunable or an operation that forces one, and snapshot-installed in log_events",
 )

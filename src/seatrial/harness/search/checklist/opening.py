@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from enum import Enum, auto
@@ -11,6 +10,7 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
+from seatrial.harness.cluster.snapshots import reports_taking
 from seatrial.harness.faults.episodes import Episode, Scope, plan_of
 from seatrial.harness.faults.generators.plain import (
     ENOUGH_WRITES,
@@ -22,16 +22,16 @@ from seatrial.harness.faults.generators.plain import (
     TIMER_US,
     Effort,
     Impossible,
-    has_many_writes,
+    is_auxiliary,
     member_replaced,
     snapshot_used,
 )
-from seatrial.harness.faults.plan import ALL_KINDS, CHECKLIST_PURPOSE, SECOND_US, Choice, FaultPlan
+from seatrial.harness.faults.plan import ALL_KINDS, CHECKLIST_PURPOSE, SECOND_US, Choice
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.search.checklist.evidence import examine_item
 from seatrial.harness.search.checklist.item_runs import Gap
 from seatrial.harness.search.checklist.items import Checklist, PlannedItem
-from seatrial.harness.search.checklist.table import CHECKLIST, Item, ItemName
+from seatrial.harness.search.checklist.table import CHECKLIST, FIRST_TRIES, Item, ItemName
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.item_evidence import Lack
@@ -44,6 +44,10 @@ RATE: Final = 20.0
 SEED_STEP: Final = 1_000_000  # The drawn trials keep the seeds that they have without a checklist.
 
 Scenario = Callable[[Scope], list[Episode]]
+TRANSFERS: Final[Mapping[str, Callable[..., list[Episode]]]] = {
+    ItemName.SNAPSHOT: snapshot_used,
+    ItemName.MEMBER_REPLACED: member_replaced,
+}
 
 
 class NextTrial(Enum):
@@ -70,10 +74,6 @@ class ItemTrial(NamedTuple):
     name: str
     trial: Trial
 
-    @property
-    def has_many_writes(self) -> bool:
-        return has_many_writes(FaultPlan.from_data(self.trial.plan))
-
 
 def planned_items(space: Space, first_seed: int, obstacle: str = "") -> list[PlannedItem]:
     """Return the items for this space. With an `obstacle`, none of them runs."""
@@ -86,6 +86,22 @@ def planned_items(space: Space, first_seed: int, obstacle: str = "") -> list[Pla
         title, seed = item.title_for(setting), first_seed + number * SEED_STEP
         items.append(PlannedItem(name=name, title=title, seed=seed, obstacle=gap.reason, lack=gap.lack))
     return items
+
+
+def lost_items(items: Collection[PlannedItem], before: Space, after: Space) -> dict[str, str]:
+    """Return the items whose own faults a search loses when it leaves the engine, each with the reason."""
+    reasons = {}
+    for item in (item for item in items if not item.obstacle):
+        row = CHECKLIST[ItemName(item.name)]
+        faults = [fault for episode in row.generate(_scope_of(before, row.nodes)) for fault in episode.faults]
+        lost = sorted({fault.kind for fault in faults if not is_auxiliary(fault)}.difference(after.kinds))
+        if lost and _obstacle_to(row, after).reason:
+            others = ",-".join((ALL_KINDS, *lost))
+            reasons[item.name] = (
+                f"the search has left the engine, and --env {after.base.environment} lacks {' and '.join(lost)} on "
+                f"this host; pass --env exact, or --faults {others}"
+            )
+    return reasons
 
 
 def trial_of(
@@ -114,59 +130,65 @@ def with_evidence(job: Job, name: str, space: Space) -> Job:
 
 
 class Opening:
-    """The trials that a checklist has yet to start. Only a search that `is_long` sends thousands of writes.
+    """The trials that a checklist has yet to start: first tries, full runs after those, and further trials."""
 
-    Attributes:
-        excluded: The items whose scenarios have become impossible since they were planned, each with the reason.
-    """
-
-    def __init__(self, checklist: Checklist, facts: Facts, budget_s: float = 0, *, is_long: bool = False) -> None:
-        self.excluded: dict[str, str] = {}
+    def __init__(self, checklist: Checklist, facts: Facts) -> None:
         self._checklist = checklist
         self._facts = facts
-        self._budget_s = budget_s
-        self._is_long = is_long
-        self._waiting = [item for item in checklist.items if not item.obstacle]
-        self._started: Counter[str] = Counter()
-        self._efforts: list[Effort] = []  # of the long trials
+        self._untried = list(FIRST_TRIES)
+        self._cut: list[str] = []
+        self._in_full_run: list[str] = []
+        self._has_spared_writes = False  # whether `snapshot` has only had a try with few writes
+        self._efforts: list[Effort] = []  # of the further trials
         self._can_follower_be_away = True
 
-    @property
-    def has_quick_trials(self) -> bool:
-        return bool(self._waiting) and not self._checklist.accepts_no_write
-
-    def next_quick_trial(self, space: Space) -> ItemTrial | None:
-        while self.has_quick_trials:
-            self._waiting.sort(key=lambda item: _turn_of(item.name))
-            name = self._waiting.pop(0).name
-            if started := self._start(name, space, self._first_scenario(name, space)):
+    def next_first_try(self, space: Space, expects_snapshots: Callable[[], bool] = lambda: True) -> ItemTrial | None:
+        """Unless it `expects_snapshots`, the item `snapshot` gets only a few writes."""
+        while self._untried and not self._checklist.accepts_no_write:
+            name = self._untried.pop(0)
+            if name not in self._checklist.pending:
+                continue
+            spares_writes = name == ItemName.SNAPSHOT and not expects_snapshots()
+            self._has_spared_writes |= spares_writes
+            if started := self._start(name, space, FEW_WRITES if spares_writes else _writes_for_snapshot(space)):
                 return started
         return None
 
-    def _first_scenario(self, name: str, space: Space) -> Scenario | None:
-        """Return the scenario of an item that transfers state. The others have that of their row."""
-        writes_max = min(_writes_for_snapshot(space), _writes_within_quota(space))
-        effort = Effort(writes=min(FEW_WRITES, writes_max), writes_max=writes_max, has_absence=self._has_absence(space))
-        if name == ItemName.SNAPSHOT:
-            return partial(snapshot_used, effort=effort)
-        if name == ItemName.MEMBER_REPLACED:
-            return partial(member_replaced, effort=effort)
+    def note_cut(self, name: str) -> None:
+        """Note that a first try has exceeded its share of the time."""
+        self._cut.append(name)
+
+    def note_end(self, name: str) -> None:
+        self._in_full_run = [other for other in self._in_full_run if other != name]
+
+    @property
+    def unfinished(self) -> list[str]:
+        """The items that were put off, and whose full run has not ended."""
+        return [*self._in_full_run, *self._put_off]
+
+    @property
+    def _put_off(self) -> list[str]:
+        """The items that await their full run. The one with the most writes comes last."""
+        lacks_writes = self._has_spared_writes and self._checklist.result_of(ItemName.SNAPSHOT).lack is Lack.SNAPSHOT
+        names = [*self._cut, ItemName.SNAPSHOT] if lacks_writes else self._cut
+        return sorted(names, key=lambda name: name == ItemName.SNAPSHOT)
+
+    def next_full_run(self, space: Space) -> ItemTrial | None:
+        for name in self._put_off:
+            self._cut = [other for other in self._cut if other != name]
+            self._has_spared_writes &= name != ItemName.SNAPSHOT
+            if started := self._start(name, space, _writes_for_snapshot(space)):
+                self._in_full_run.append(name)
+                return started
         return None
 
-    def _start(self, name: str, space: Space, scenario: Scenario | None) -> ItemTrial | None:
-        item = next(item for item in self._checklist.items if item.name == name)
-        self._started[name] += 1
-        try:
-            return ItemTrial(name, trial_of(item, space, scenario, has_sole_writer=self._facts.has_known_leader))
-        except Impossible as reason:  # For example, the search has moved to an environment without its fault.
-            if self._started[name] == 1:
-                self.excluded[name] = str(reason)
-            return None
+    def further_trial(self, space: Space, seconds: float) -> ItemTrial | None:
+        """Return a trial with thousands of writes, if `snapshot` needs one. The earlier trials must have ended.
 
-    def further_trial(self, space: Space) -> ItemTrial | None:
-        """Return a trial with thousands of writes, if `snapshot` needs one. The earlier trials must have ended."""
+        In real time, it waits for a snapshot on a timer for at most half of the `seconds` that are left.
+        """
         next_trial = self._next_trial_after(ItemName.SNAPSHOT)
-        if next_trial is None or not self._is_long:
+        if next_trial is None:
             return None
         has_absence = self._has_absence(space)
         earlier_writes = [effort.writes_max for effort in self._efforts if effort.has_absence == has_absence]
@@ -177,13 +199,28 @@ class Opening:
             writes_max, wait_us = MANY_WRITES, TIMER_US
         elif not earlier_writes:
             writes_max, wait_us = MORE_WRITES, 0
-        else:  # Minutes of real time are spent only if fewer writes have shown nothing.
-            waits_for_timer = next_trial is NextTrial.UNTIL_SNAPSHOT and self._budget_s * SECOND_US >= 2 * TIMER_US
-            writes_max, wait_us = MANY_WRITES, TIMER_US if waits_for_timer else PATIENCE_US
+        elif next_trial is NextTrial.UNTIL_SNAPSHOT:  # Minutes are spent only if fewer writes have shown nothing.
+            writes_max, wait_us = MANY_WRITES, round(min(TIMER_US, seconds * SECOND_US / 2))
+        else:
+            writes_max, wait_us = MANY_WRITES, PATIENCE_US
         writes_max = min(writes_max, most_writes)
         writes = writes_max if next_trial is NextTrial.UNTIL_TRANSFER else min(FEW_WRITES, writes_max)
         self._efforts.append(Effort(writes=writes, writes_max=writes_max, wait_us=wait_us, has_absence=has_absence))
-        return self._start(ItemName.SNAPSHOT, space, partial(snapshot_used, effort=self._efforts[-1]))
+        return self._trial(ItemName.SNAPSHOT, space, self._efforts[-1])
+
+    def _start(self, name: str, space: Space, writes_max: int) -> ItemTrial | None:
+        writes_max = min(writes_max, _writes_within_quota(space))
+        effort = Effort(writes=min(FEW_WRITES, writes_max), writes_max=writes_max, has_absence=self._has_absence(space))
+        return self._trial(name, space, effort)
+
+    def _trial(self, name: str, space: Space, effort: Effort) -> ItemTrial | None:
+        """Only the items that transfer state need the `effort`."""
+        item = next(item for item in self._checklist.items if item.name == name)
+        scenario = partial(TRANSFERS[name], effort=effort) if name in TRANSFERS else None
+        try:
+            return ItemTrial(name, trial_of(item, space, scenario, has_sole_writer=self._facts.has_known_leader))
+        except Impossible:  # It is one of the `lost_items`.
+            return None
 
     def _has_absence(self, space: Space) -> bool:
         """Once a follower's absence or return has stopped a trial, snapshots are tested by a restart alone."""
@@ -195,17 +232,21 @@ class Opening:
         return NEXT_TRIALS.get(self._checklist.result_of(name).lack)
 
 
-def _turn_of(name: str) -> int:
-    """`snapshot` is the costliest item, but finds the most. Its plan depends on the outcomes of the first two."""
-    if name == ItemName.SNAPSHOT:
-        return 1
-    return 0 if name in (ItemName.REPLICATION, ItemName.FOLLOWER_DOWN) else 2
+def shows_snapshots(space: Space, logged: Collection[str]) -> bool:
+    """Return whether a system's description, or a line that it has `logged`, shows that it takes snapshots."""
+    driver = space.driver
+    names = [*driver.tunables, *driver.explore_options, *driver.log_events, *_scope_of(space).setting.maintenance]
+    return any(map(_is_about_snapshots, names)) or any(map(reports_taking, logged))
+
+
+def _is_about_snapshots(name: str) -> bool:
+    return any(word in name.lower() for word in SNAPSHOT_OPERATIONS)
 
 
 def _writes_for_snapshot(space: Space) -> int:
     """Return the most writes that an item waits for. A tunable's threshold, if there is one, says how many suffice."""
     limits = space.smallest_tunables().items()
-    thresholds = [value for name, value in limits if any(word in name.lower() for word in SNAPSHOT_OPERATIONS)]
+    thresholds = [value for name, value in limits if _is_about_snapshots(name)]
     enough: list[int] = [round(value) + FEW_WRITES for value in thresholds if 0 < value <= MORE_WRITES]
     return max(enough, default=ENOUGH_WRITES)
 

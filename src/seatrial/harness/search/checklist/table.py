@@ -76,6 +76,30 @@ class Item:
         return self.without_absence if self.without_absence and not has_absence else self.scenario
 
 
+# The order of the first tries: first those that find the most bugs for their cost. The plans of the others depend on
+# the result of `replication`, and that of `snapshot` also on `follower-down`.
+FIRST_TRIES: Final = (
+    ItemName.REPLICATION,
+    ItemName.LEADER_KILLED,
+    ItemName.RESTART,
+    ItemName.FOLLOWER_DOWN,
+    ItemName.LEADER_PARTITIONED,
+    ItemName.POWER_FAILURE,
+    ItemName.WRITE_CUT_SHORT,
+    ItemName.UNCOMMITTED,
+    ItemName.SNAPSHOT,
+    ItemName.THREE_LEADERS,
+    ItemName.MINORITY,
+    ItemName.WRITE_FAILED,
+    ItemName.STALE_LOG,
+    ItemName.QUORUM_LOST,
+    ItemName.LATE_REPLIES,
+    ItemName.LEADER_AND_FOLLOWER,
+    ItemName.MEMBER_REPLACED,
+    ItemName.LARGE_VALUE,
+    ItemName.EVEN_SPLIT,
+)
+
 # An item's seed follows from its position, so new items come last.
 CHECKLIST: Final = {
     ItemName.REPLICATION: Item(

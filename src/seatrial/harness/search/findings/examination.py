@@ -79,6 +79,7 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
         routine: The templates of the log lines that it had before any failure.
         exceptions: The programming errors that nodes have caught and logged. They do not affect the verdict.
         item: The evidence for its item of the checklist, if it has one.
+        files: Those on which it has depended, if that evidence is complete and they are all known.
     """
 
     failures: list[Failure] = []
@@ -90,6 +91,7 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
     routine: list[str] = []
     exceptions: list[LoggedError] = []
     item: ItemEvidence | None = None
+    files: list[str] = []
 
 
 def is_worth_keeping(examination: Examination) -> bool:

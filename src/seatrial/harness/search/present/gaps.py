@@ -18,7 +18,8 @@ from seatrial.text.wording import plural
 
 def has_run(checklist: Sequence[ShownItem]) -> bool:
     """Return false if one reason has prevented all items."""
-    return len({item.detail for item in checklist}) > 1 or any(item.had_no_time for item in checklist)
+    has_any_trial = any(item.state is not ItemState.NOT_TESTED or item.cpu_s or item.had_no_time for item in checklist)
+    return has_any_trial or len({item.detail for item in checklist}) > 1
 
 
 def with_shared_reasons(checklist: Iterable[ShownItem]) -> list[ShownItem]:
@@ -79,6 +80,8 @@ def best_setting(result: SearchResult) -> str:
     has_file = result.system.endswith(".toml")
     if advice := limit_for_checklist(result):
         return advice
+    if result.chosen_items:
+        return "omit --item, to run the other items and random trials"
     if result.checklist and not has_run(result.checklist):
         return result.checklist[0].detail
     if has_file and max(result.nodes, default=1) > 1 and not total(result.established, CountKind.STATUS_FIELDS):

@@ -72,7 +72,10 @@ def _screen(system: str, result: SearchResult) -> str:
 def verdict_of(system: str, result: SearchResult) -> Paragraph:
     found = plural(len(result.findings), "finding")
     time = f"{result.wall_s:,.0f} s" if result.wall_s else f"{result.cpu_s:,.0f} CPU s"
-    return row(result.validity, f"{system}: {found} in {plural(result.trials, 'trial')}, {time}{_scope(result)}")
+    return row(
+        result.validity,
+        f"{system}: {found} in {plural(result.trials, 'trial')}, {time}{_scope(result)}{_selection(result)}",
+    )
 
 
 def _scope(result: SearchResult) -> str:
@@ -85,6 +88,12 @@ def _scope(result: SearchResult) -> str:
         return "; without the checklist"
     untested = sum(item.state is ItemState.NOT_TESTED for item in result.checklist)
     return f"; {plural(untested, 'item')} not tested" if untested else ""
+
+
+def _selection(result: SearchResult) -> str:
+    if names := result.chosen_items:
+        return f"; covers only the item{'s' * (len(names) > 1)} {', '.join(names)}"
+    return f"; {result.shard.describe()}" if result.shard else ""
 
 
 def _headings(findings: Sequence[ShownFinding]) -> list[Heading]:

@@ -64,7 +64,7 @@ class Status:
             case Item():
                 tested = [item for item in self.checklist if item.state is not ItemState.PENDING]
                 return f"checklist: {len(tested)} of {plural(len(self.checklist), 'item')}"
-            case Cohort() if task.phase is Phase.OPENING:
+            case Cohort() if task.phase is not Phase.DRAWING:
                 return f"first cohort on {plural(task.trial.nodes, 'node')}"
             case Cohort() | Drawn() | DrawnRounds():
                 return f"random trials{self._time_of(Phase.DRAWING)}"

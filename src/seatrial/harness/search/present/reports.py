@@ -50,6 +50,7 @@ class Reports:
             system=base.system,
             environment=moved.environment if moved else base.environment,
             seed=base.seed,
+            shard=self.began.shard,
             options=dict(base.options),
             requested_faults=list(base.faults),
             why_not_exact=moved.reason if moved else self.began.why_not_exact,

@@ -31,6 +31,7 @@ from seatrial.harness.search.findings.effects import like
 from seatrial.harness.search.findings.examination import Examination, doubts_of
 from seatrial.harness.search.findings.finding_set import Finding, FindingSet, Tunable, tunables_of
 from seatrial.harness.search.findings.identity import Cause
+from seatrial.harness.search.findings.item_evidence import Lack
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.search.record.directory import remove_run
 from seatrial.harness.search.record.journal import (
@@ -39,6 +40,7 @@ from seatrial.harness.search.record.journal import (
     Decided,
     Ended,
     EntryTried,
+    Kept,
     Moved,
     Ran,
     Record,
@@ -141,6 +143,7 @@ class Campaign:
 
     kinds: Collection[str]
     required: Collection[str] = ()
+    chosen_items: Collection[str] = ()  # If there are any, the verdict covers nothing else.
     findings: FindingSet = field(default_factory=FindingSet)
     checklist: Checklist = field(default_factory=Checklist)
     facts: Facts = field(default_factory=Facts)
@@ -187,6 +190,7 @@ class Campaign:
         return cls(
             kinds=began.kinds,
             required=began.required,
+            chosen_items=began.chosen_items,
             findings=FindingSet(began.stored),
             checklist=Checklist(began.checklist),
             facts=Facts(began.facts),
@@ -272,8 +276,12 @@ class Campaign:
             case Moved():
                 self.moved = record
                 self.facts.leave_engine(record.reason)
+                self.checklist.exclude(record.lost_items, Lack.WORKING_FAULT)
             case ChecklistResumed():
                 self.checklist.resume()
+            case Kept():
+                self.checklist.keep(record.item, record.detail)
+                self.facts.add_failover(record.failover_s)
             case Spent():
                 self.totals.cpu_s += record.cpu_s
             case Ended():
@@ -282,8 +290,9 @@ class Campaign:
                 self.has_failed_fast |= record.has_failed_fast
                 self._sufficient_limit_s = max(self._sufficient_limit_s, record.sufficient_limit_s)
                 self.rounds.why_none = self.rounds.why_none or record.why_no_rounds
-                self.checklist.exclude(record.excluded_items)
-                self.checklist.end(record.problem or (FAILED_FAST if record.has_failed_fast else ""))
+                self.checklist.exclude(record.excluded_items, Lack.WORKING_FAULT)
+                problem = record.problem or (FAILED_FAST if record.has_failed_fast else "")
+                self.checklist.end(problem, record.put_off_items)
                 if not self._has_served_at_usual_size:
                     self._count_failed_starts(list(self._failed_starts))
 
@@ -528,6 +537,8 @@ class Campaign:
             return absence
         if reasons := [*self._unfinished_work()]:
             return "; ".join(reasons)
+        if self.chosen_items:
+            return self.checklist.first_untested(self.chosen_items) or self._untested_entry()
         if self.cut_by_limit and not self._has_drawn_trial:
             return "no random trial ended in time: use a longer --time-limit"
         avoided = self._avoided_for_accepted()
@@ -539,10 +550,8 @@ class Campaign:
             return f"no {' or '.join(named)} {outcome}: use a longer --budget"
         if self.findings.reported():
             return ""
-        for entry in self._unseen():
-            retry = self._retry_of(entry)
-            if obstacle := (retry.obstacle if retry else "the search ended first; use a longer --time-limit"):
-                return f"the stored finding '{entry.title}' was not tested: {obstacle}"
+        if entry := self._untested_entry():
+            return entry
         unfinished = [kind for kind in required if kind not in self.effective_until_end]
         if self.cut_short and (unfinished or not (self.passed and self.effective_until_end)):
             trials = f"every trial with {' or '.join(unfinished)}" if unfinished else "every trial with a fault"
@@ -563,6 +572,13 @@ class Campaign:
             return f"no fault {outcome}: use a longer --budget, or choose other --faults"
         if not self.has_hit_usual_size:
             return "no fault took effect on a cluster of the usual size: use a longer --time-limit or --budget"
+        return ""
+
+    def _untested_entry(self) -> str:
+        for entry in self._unseen():
+            retry = self._retry_of(entry)
+            if obstacle := (retry.obstacle if retry else "the search ended first; use a longer --time-limit"):
+                return f"the stored finding '{entry.title}' was not tested: {obstacle}"
         return ""
 
     def _unfinished_work(self) -> Iterator[str]:
@@ -677,6 +693,7 @@ class Campaign:
             not_tested=list(self._omitted()),
             established=list(self.totals.established),
             trials=self.totals.trials,
+            chosen_items=list(self.chosen_items),
             earlier_trials=self.totals.trials - self.trials,
             rounds=self.totals.episodes,
             operations=self.totals.operations,

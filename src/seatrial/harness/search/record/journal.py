@@ -1,7 +1,7 @@
 """journal.jsonl: the results of one search, in order. Its summary, its page and its findings follow from them.
 
 A directory also has copies of the journals of the searches that it continues, or that continue it, as
-journals/ID.jsonl.
+journals/ID.jsonl. The result of a merge has those of the searches that it combines, as parts/ID.jsonl.
 
 Invariant: a record is in the journal before anything depends on it. Only the last line can be incomplete.
 """
@@ -32,10 +32,12 @@ from seatrial.harness.trial.settings.facts import Fact
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.stored_trials import upgraded
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
+from seatrial.inputs.shards import Shard
 from seatrial.text.surrogates import decode_json, encode_json
 
 JOURNAL: Final = "journal.jsonl"
 OTHERS: Final = "journals"
+PARTS: Final = "parts"
 FORMAT: Final = 2
 FIRST_COHORT_OF_0_7: Final = 200_000  # the distance of its seed from that of the first drawn trial
 WITHHELD: Final = "the stored search did not have this item; search again"
@@ -61,6 +63,9 @@ class Began(msgspec.Struct, frozen=True, kw_only=True, tag="began"):
     checklist: Sequence[PlannedItem] = ()
     majority_serves: bool | None = None
     facts: Sequence[Fact] = ()  # those that were known without a run
+    shard: Shard | None = None
+    chosen_items: Sequence[str] = ()  # those of `--item`
+    settings: str = ""  # a digest, which must be the same for `--resume` to keep the passes of its items
 
 
 class Ran(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="ran"):
@@ -115,14 +120,35 @@ class EntryTried(msgspec.Struct, frozen=True, kw_only=True, tag="retried"):
 
 
 class Moved(msgspec.Struct, frozen=True, kw_only=True, tag="moved"):
-    """The search has left the engine, and draws its further trials for this environment."""
+    """The search has left the engine, and draws its further trials for this environment.
+
+    Attributes:
+        lost_items: The items whose faults that environment lacks, each with the reason.
+    """
 
     environment: str
     reason: str
+    lost_items: dict[str, str] = {}
 
 
 class ChecklistResumed(msgspec.Struct, frozen=True, tag="checklist resumed"):
     """A write has been acknowledged, although the first item got none. The other items run after all."""
+
+
+class Used(msgspec.Struct, frozen=True, kw_only=True, tag="used"):
+    """A run of an item has depended only on these files and on those of the earlier such records."""
+
+    item: str
+    files: Sequence[str]
+    digest: str
+
+
+class Kept(msgspec.Struct, frozen=True, kw_only=True, tag="kept"):
+    """An item has passed in an earlier search of the same program, which has observed this failover time."""
+
+    item: str
+    detail: str
+    failover_s: float = 0.0
 
 
 class Spent(msgspec.Struct, frozen=True, tag="spent"):
@@ -135,7 +161,8 @@ class Ended(msgspec.Struct, frozen=True, kw_only=True, tag="ended"):
     """No more runs follow. `problem` is the reason for an early end, and `cut` counts the runs that a limit ended.
 
     Attributes:
-        excluded_items: The items that have turned out not to apply, each with the reason.
+        excluded_items: The same as `Moved.lost_items`, which a stored journal may lack.
+        put_off_items: The items whose full run has not ended.
         sufficient_limit_s: A `--time-limit` for the whole checklist, if some of its items have had no time.
         why_no_rounds: Why a system that may have rounds has had none, as a clause that can follow "because".
     """
@@ -145,6 +172,7 @@ class Ended(msgspec.Struct, frozen=True, kw_only=True, tag="ended"):
     cut_repeats: int = 0
     has_failed_fast: bool = False
     excluded_items: dict[str, str] = {}
+    put_off_items: Sequence[str] = ()
     sufficient_limit_s: int = 0
     why_no_rounds: str = ""
 
@@ -153,7 +181,7 @@ class Saved(msgspec.Struct, frozen=True, tag="saved"):
     """The last record. From now on, findings.toml is complete and belongs to the user."""
 
 
-Record = Ran | Studied | Decided | EntryTried | Moved | ChecklistResumed | Spent | Ended | Saved
+Record = Ran | Studied | Decided | EntryTried | Moved | ChecklistResumed | Used | Kept | Spent | Ended | Saved
 
 
 class JournalWriter:
@@ -190,6 +218,7 @@ class JournalWriter:
             situations=_new_among(situations, self._situations),
             routine=_new_among(seen.routine, self._routine),
             coverage=self._new_code(coverage),
+            files=[],
         )
         reached = structs.replace(ran.summary.reached, reactions=())
         audit = tuple(one for one in ran.summary.checkers if ACKNOWLEDGED_BY in one.stats)  # It shows the leader.
@@ -240,6 +269,11 @@ class Journal:
         except ValueError as error:
             raise BadTrial(f"{path}, line 1: {error}") from error
         raise BadTrial(f"{path} has format {version}; upgrade Seatrial to read it")
+
+    @property
+    def root(self) -> Path:
+        """The directory that has the search's kept runs, unless this is only a copy."""
+        return self.path.parent if self.path.name == JOURNAL else self.path.parent.parent
 
     def records(self) -> Iterator[Record]:
         for number, line in enumerate(_complete_lines(self.path), start=1):
@@ -303,9 +337,15 @@ def place_of_copy(root: Path, began: Began) -> Path:
     return root / OTHERS / f"{began.id}.jsonl"
 
 
+def own_journals(root: Path) -> list[Journal]:
+    """Return the journal of the search in a directory, or those of the searches that it combines. Raises BadTrial."""
+    return [*filter(None, map(Journal.open, (root / JOURNAL, *sorted(root.glob(f"{PARTS}/*.jsonl")))))]
+
+
 def journals_in(*roots: Path) -> list[Journal]:
     """Return each journal of these directories once, after those that it continues. Raises BadTrial."""
-    paths = [path for root in roots for path in (root / JOURNAL, *sorted(root.glob(f"{OTHERS}/*.jsonl")))]
-    copies = sorted(filter(None, map(Journal.open, paths)), key=lambda journal: journal.path.stat().st_size)
+    others = [Journal.open(path) for root in roots for path in sorted(root.glob(f"{OTHERS}/*.jsonl"))]
+    copies = [*(journal for root in roots for journal in own_journals(root)), *filter(None, others)]
+    copies.sort(key=lambda journal: journal.path.stat().st_size)
     longest = {journal.began.id: journal for journal in copies}
     return sorted(longest.values(), key=lambda journal: (len(journal.began.earlier), journal.began.id))

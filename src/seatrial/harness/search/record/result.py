@@ -13,6 +13,7 @@ from seatrial.harness.search.checklist.items import ShownItem
 from seatrial.harness.trial.settings.facts import Fact
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.verification import Answer
+from seatrial.inputs.shards import Shard
 
 FORMAT: Final = 1
 
@@ -117,9 +118,11 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     faults: dict[str, int]
     checklist: list[ShownItem] = []
     sufficient_time_limit_s: int = 0  # for the whole checklist, if some of its items had no time
+    chosen_items: list[str] = []  # those of `--item`. The verdict then covers nothing else.
     untried_faults: list[str] = []  # those of `faults` that no trial injected
     facts: list[Fact] = []
     system: str = ""
+    shard: Shard | None = None
     environment: str = ""
     seed: int = 0
     options: dict[str, str] = {}

@@ -1,114 +1,96 @@
-"""The time of each phase of a search, and so the time at which it ends.
+"""The time that each phase of a search has used, and the time that it has left.
 
-Invariant: apart from the runs that decide the verdict, no run starts once its phase has used its time, or once the
-phases together have used theirs. Only `--time-limit` shortens the budget, or ends a run that has started.
+With `--time-limit`, every phase can use whatever that leaves, and `--budget` also limits the random trials. Without
+it, the budget stands in for the limit of each phase that the verdict does not need.
+
+Invariant: no run starts once its phase has used its time. Only `--time-limit` ends a run that has started.
 """
 
 from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+from statistics import median
 from typing import Final
 
 from seatrial.harness.search.work.tasks import Phase, Task
 from seatrial.harness.search.work.time_limit import TimeLimit, reporting_s
 from seatrial.text.wording import plural
 
-CHECKLIST_S_MIN: Final = 300.0  # for the items' further trials; or the budget, if that is more
-COHORTS_S: Final = 300.0  # for those of the opening
-FOLLOWING_UP_S_MIN: Final = 60.0  # or the budget, if that is more
+PHASE_S_MIN: Final = 60.0  # without `--time-limit`, for a phase whose time follows from the budget
 RETRY_S: Final = 60.0  # for each stored finding
-LONG_BUDGET_S: Final = 60.0  # From this budget on, a search sends thousands of writes, and has larger cohorts.
-# The shares of `--time-limit`.
-CHECKLIST_SHARE: Final = 0.25  # for the opening, apart from the items' first trials
-HALF: Final = 0.5  # for the stored findings at most, and for following up at least
+LARGE_COHORT_S: Final = 60.0  # Such a cohort must fit the budget, and a quarter of the limit.
+HALF: Final = 0.5
+USUAL_TRIES: Final = 3  # A first try may take as long as so many usual ones.
 
 
 class Accounts:
     """The accounts of one search. Time is shared out among the runs that are in progress, so the sum is wall time.
 
     Attributes:
-        is_long: Whether the search can afford long trials.
+        affords_large_cohorts: Whether there is time for cohorts with more objects than usual.
         retry_s_max: The time that `--time-limit` leaves for each stored finding.
     """
 
     def __init__(
-        self,
-        limit: TimeLimit,
-        budget_s: float | None,
-        *,
-        has_checklist: bool = False,
-        has_cohorts: bool = False,
-        stored: int = 0,
+        self, limit: TimeLimit, budget_s: float | None, *, has_checklist: bool = False, stored: int = 0
     ) -> None:
         self._limit = limit
         self._budget_s = budget_s
-        self._runs_s = max(0, limit.left_for_runs_s) if limit.is_set else math.inf
+        self._runs_s = max(0, limit.left_for_runs_s)
         self._spent_s: defaultdict[Phase, float] = defaultdict(float)
         self._charged_s = limit.spent_s
         self._has_checklist = has_checklist
-        opening_s = has_checklist * max(CHECKLIST_S_MIN, budget_s or 0) + has_cohorts * COHORTS_S
-        self._opening_s = min(opening_s, CHECKLIST_SHARE * self._runs_s)
-        self.is_long = min(budget_s or 0, CHECKLIST_SHARE * self._runs_s) >= LONG_BUDGET_S
+        self.affords_large_cohorts = min(budget_s or 0, self._runs_s / 4) >= LARGE_COHORT_S
         self.retry_s_max = HALF * self._runs_s / max(1, stored)
         self._retries_s = stored * RETRY_S
 
     def allowed_s(self, phase: Phase) -> float:
         """With `--repeat` alone, the time that its trials have taken stands for the budget."""
-        match phase:
-            case Phase.OPENING:
-                return self._opening_s
-            case Phase.DRAWING:
-                return self._budget_s or math.inf
-            case Phase.FOLLOWING_UP if self._limit.is_set:
-                return max(HALF * self._runs_s, self._runs_s - (self._budget_s or 0))
-            case Phase.FOLLOWING_UP:
-                return max(FOLLOWING_UP_S_MIN, self._budget_s or self._spent_s[Phase.DRAWING])
-        return math.inf
+        if phase is Phase.DRAWING:
+            return min(self._budget_s or math.inf, self._runs_s)
+        if phase is Phase.DECIDING or self._limit.is_set:
+            return self._runs_s
+        if phase is Phase.OPENING and not self._has_checklist:
+            return 0
+        return max(PHASE_S_MIN, self._budget_s or self._spent_s[Phase.DRAWING])
 
     def spent_s(self, phase: Phase) -> float:
         return self._spent_s[phase]
 
     def left_s(self, phase: Phase) -> float:
-        """The budget never pays for the excess of another phase, because that could cost a search its finding."""
-        shared_s = self._limit.left_for_runs_s if phase is Phase.DRAWING else self.left_in_all_s
-        return min(self.allowed_s(phase) - self._spent_s[phase], shared_s)
+        return min(self.allowed_s(phase) - self._spent_s[phase], self._limit.left_for_runs_s)
 
     def has_time(self, phase: Phase) -> bool:
         return self.left_s(phase) > 0
 
-    @property
-    def left_in_all_s(self) -> float:
-        """The time in which runs still start. A run that outlasts its phase takes the excess from the others."""
-        if self._limit.is_set:
-            return self._limit.left_for_runs_s
-        return self._total_s - sum(self._spent_s[phase] for phase in Phase if phase is not Phase.DECIDING)
+    def first_try_s(self, items: int, workers: int, earlier_s: Sequence[float]) -> float:
+        """Return the time after which an item's first try is put off. `earlier_s` has the durations of the others.
 
-    @property
-    def _total_s(self) -> float:
-        return sum(self.allowed_s(phase) for phase in Phase if phase is not Phase.DECIDING)
+        That is its share of `--time-limit`, unless all items are slow on this system. Tries that were put off count
+        with the time that they had, so the next ones get more.
+        """
+        if not earlier_s:
+            return math.inf
+        return max(self._runs_s * workers / items, USUAL_TRIES * median(earlier_s))
 
     def start(self) -> None:
         """Begin to count. Building the system belongs to no phase."""
         self._charged_s = self._limit.spent_s
 
     def charge(self, running: Collection[Task]) -> None:
-        """Share out the time since the last call. A deciding run overdraws no account."""
+        """Share out the time since the last call."""
         seconds = self._elapse()
         for task in running:
-            share_s = seconds / len(running)
-            own_s = min(share_s, max(0, self.left_s(task.phase))) if task.decides else share_s
-            self._spent_s[task.phase] += own_s
-            task.charged_s += own_s
-            self._spent_s[Phase.DECIDING] += share_s - own_s
+            self._spent_s[task.phase] += seconds / len(running)
+            task.charged_s += seconds / len(running)
         for inquiry in {task.inquiry[0] for task in running if task.inquiry}:
             inquiry.effort.seconds += seconds
 
     def refund(self, task: Task, share: float) -> None:
-        """Move this share of a run's time out of its phase, because the run spent it on compiling or disassembling."""
+        """Take this share of a run's time out of its phase, because the run spent it on compiling or disassembling."""
         self._spent_s[task.phase] -= share * task.charged_s
-        self._spent_s[Phase.DECIDING] += share * task.charged_s
 
     def charge_tracing(self) -> None:
         self._spent_s[Phase.FOLLOWING_UP] += self._elapse()
@@ -117,14 +99,14 @@ class Accounts:
         before_s, self._charged_s = self._charged_s, self._limit.spent_s
         return self._charged_s - before_s
 
-    def ends_within_s(self, *, is_opening: bool = True) -> float:
-        """Return the most time that the command still takes. Once the opening is over, its account lapses."""
+    def ends_within_s(self) -> float:
+        """Return the most time that the command still takes, apart from the checklist and the runs that have begun."""
         if self._limit.is_set:
             return self._limit.left_s
-        phases = [Phase.DRAWING, Phase.FOLLOWING_UP, *[Phase.OPENING] * is_opening]
-        runs_s = min(self.left_in_all_s, sum(max(0, self.left_s(phase)) for phase in phases))
-        retries_s = max(0, self._retries_s - self._spent_s[Phase.DECIDING]) * is_opening
-        return max(0, runs_s, self.left_s(Phase.DRAWING)) + retries_s + reporting_s(self._total_s)
+        phases = (Phase.OPENING, Phase.DRAWING, Phase.FOLLOWING_UP)
+        runs_s = sum(max(0, self.left_s(phase)) for phase in phases)
+        retries_s = max(0, self._retries_s - self._spent_s[Phase.DECIDING])
+        return runs_s + retries_s + reporting_s(sum(map(self.allowed_s, phases)))
 
     def is_unbounded(self, task: Task) -> bool:
         """Return whether a run's time now counts against neither an account nor `--time-limit`."""
@@ -142,17 +124,8 @@ class Accounts:
         return f"for at most {duration(seconds)}{' after the checklist' if self._has_checklist else ''}"
 
     def describe(self) -> str:
-        """Return the accounts, or "" if `--time-limit` says enough."""
-        if self._limit.is_set:
-            return ""
-        parts = {
-            "stored findings": self._retries_s,
-            "the opening trials": self._opening_s,
-            "random trials": self._budget_s,
-            "findings": self.allowed_s(Phase.FOLLOWING_UP),
-        }
-        listed = ", ".join(f"{duration(seconds)} for {what}" for what, seconds in parts.items() if seconds)
-        return f"{listed}\n(a trial that has begun can take longer, unless you pass --time-limit)"
+        """Return what the first line leaves open, or "" if `--time-limit` says enough."""
+        return "" if self._limit.is_set else "a trial that has begun can take longer, unless you pass --time-limit"
 
 
 def duration(seconds: float) -> str:

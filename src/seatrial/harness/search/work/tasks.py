@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -15,12 +16,12 @@ from seatrial.text.surrogates import encode_json
 
 
 class Phase(Enum):
-    """The accounts that a run's time can be charged to. Only `--time-limit` bounds that of `DECIDING`."""
+    """The accounts that a run's time can be charged to."""
 
-    DECIDING = auto()
-    OPENING = auto()
-    DRAWING = auto()
-    FOLLOWING_UP = auto()
+    DECIDING = auto()  # the runs that the verdict needs, which only `--time-limit` bounds
+    OPENING = auto()  # the further trials of items, and the cohort with replicas
+    DRAWING = auto()  # the random trials
+    FOLLOWING_UP = auto()  # the runs that explain a finding
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +38,7 @@ class Task:
     """A trial and its purpose.
 
     Attributes:
-        decides: Whether the verdict needs it, so that it runs even if its phase has no time.
+        share_s: The time after which it is put off, if it is the first try of an item.
         inquiry: The inquiry that waits for its result, with its place in that inquiry's batch.
         stand_ins: The controls through which it has come to replace earlier runs, in their order.
         charged_s: The time that the account of its phase has paid for it.
@@ -46,7 +47,7 @@ class Task:
     trial: Trial
     purpose: Purpose
     phase: Phase
-    decides: bool = False
+    share_s: float = math.inf
     inquiry: tuple[Inquiry, int] | None = None
     stand_ins: tuple[StandIn, ...] = ()
     began_s: float = 0.0

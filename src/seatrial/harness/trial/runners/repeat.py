@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import json as json_library
+import math
 import shlex
 import shutil
 import sys
@@ -104,6 +105,7 @@ class Job:
     completes: bool = True
     place: str = ""  # a subdirectory, for a job whose seed another job may have too
     budget_s: float | None = None  # of the search that the job belongs to
+    timeout_s: float = math.inf  # after which its worker is killed
     ends_if_slow: bool = False  # whether it is given up if the engine is too slow for the system
     keeps_going: bool = False  # after proven harm, even without --keep-going
     suspect: RunSummary | None = None  # its failure beside other clusters, because of which it now runs alone
@@ -301,7 +303,7 @@ def _call_of(job: Job, function: Callable[[], Finished]) -> Call[Finished]:
     return Call(
         key=job,
         function=function,
-        timeout_s=job.trial.duration_s + OVERTIME_S,
+        timeout_s=min(job.timeout_s, job.trial.duration_s + OVERTIME_S),
         may_change_process=not job.trial.runs_in.has_engine,  # Otherwise the clients run in a process of their own.
         has_files_in_engine=job.trial.runs_in.has_engine,
     )

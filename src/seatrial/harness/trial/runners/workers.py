@@ -31,6 +31,7 @@ from seatrial.text.preparations import preparations
 Result = TypeVar("Result")
 _Answer = tuple[Any, Exception | None]
 REPORT_EVERY_S: Final = 10.0
+PREPARATION_S: Final = 3600.0  # A call that compiles or disassembles a program has at least this long.
 EXIT_TIMEOUT_S: Final = 10.0
 COPYING_S: Final = 3.0
 OUTPUT_BYTES_KEPT: Final = 2000
@@ -181,6 +182,7 @@ class Workers:
             message = worker.receive()
             if isinstance(message, str):
                 preparations.announce(message)
+                worker.deadline = max(worker.deadline, time.monotonic() + PREPARATION_S)
                 continue
             self._busy.remove(worker)
             return worker.call.key, self._result_of(worker, message)

@@ -1,0 +1,89 @@
+"""Lists the files on which the run of an item has depended, so that `--resume` can tell whether its pass still holds.
+
+Invariant: if the program may have code that the list omits, the list is empty. Only the engine sees shared libraries.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import shutil
+import sys
+from collections.abc import Iterable, Sequence
+from importlib.util import source_from_cache
+from pathlib import Path
+from typing import Final
+
+from seatrial.engine.sharing import ELF
+from seatrial.harness.drivers.older_build import INTERPRETER
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.exact.run import POSTPONED, USED_FILES
+from seatrial.harness.trial.runners.program_files import files_in_command, with_imports
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.inputs import plugins
+from seatrial.inputs.files import PACKAGE
+
+NOT_COMPARED: Final = ("/proc/", "/sys/", "/dev/", f"{PACKAGE}/")  # Seatrial's own files have another digest.
+
+
+def used_files(run: RunDirectory, trial: Trial) -> list[str]:
+    """Return the files of the program, the system's description and the client, unless one has changed meanwhile."""
+    try:
+        files = _opened_under_engine(run) if trial.runs_in.has_engine else _named_by_commands(run, trial)
+        compared = {file for file in files if not file.startswith(NOT_COMPARED) and Path(file).is_file()}
+        began = run.trial.stat().st_mtime
+        return [] if any(Path(file).stat().st_ctime > began for file in compared) else sorted(compared)
+    except (OSError, ValueError):
+        return []
+
+
+def _opened_under_engine(run: RunDirectory) -> list[str]:
+    """Python opens only the compiled form of a module, which it replaces when the source has changed."""
+    opened, _ = json.loads((run.root / POSTPONED / USED_FILES).read_bytes())
+    sources = [source_from_cache(file) if "/__pycache__/" in file else file for file in opened]
+    return [*sources, *files_in_command(run)]
+
+
+def _named_by_commands(run: RunDirectory, trial: Trial) -> list[str]:
+    """Return the files of the first node's command and of the client, or none if they may load further code."""
+    commands = [shlex.split(run.command_line(1).read_text(errors="replace"))]
+    if trial.client and trial.client.startswith("exec:"):
+        commands.append(shlex.split(trial.client.removeprefix("exec:")))
+    programs = [_files_of(command, run) for command in commands]
+    if not all(programs):
+        return []
+    described = [plugins.file_of(name) for name in (trial.system, trial.client or "")]
+    loaded = [getattr(module, "__file__", None) for module in list(sys.modules.values())]  # The clients have run here.
+    return [*_absolute([*described, *loaded]), *(file for files in programs for file in files)]
+
+
+def _files_of(command: Sequence[str], run: RunDirectory) -> list[str]:
+    """Return the files of a compiled program, or of a Python script that needs no installed package."""
+    files = [file for file in _absolute(map(_file_called, command)) if not run.holds(Path(file))]
+    programs = [file for file in files if os.access(file, os.X_OK) and not file.endswith(".py")]
+    interpreters = [Path(file).name for file in programs if INTERPRETER.fullmatch(Path(file).name)]
+    scripts = with_imports(file for file in files if file.endswith(".py"))
+    if not all(map(_is_compiled, programs)) or not all(name.startswith("python") for name in interpreters):
+        return []
+    if (interpreters and not scripts) or not all(map(_imports_only_neighbors, scripts)):
+        return []
+    return [*files, *scripts] if programs or scripts else []
+
+
+def _file_called(word: str) -> str | None:
+    return word if os.path.isfile(word) else shutil.which(word)  # noqa: PTH113 (`Path.is_file` raises for a long word)
+
+
+def _absolute(files: Iterable[Path | str | None]) -> list[str]:
+    return [str(Path(file).absolute()) for file in files if file]
+
+
+def _is_compiled(file: str) -> bool:
+    with Path(file).open("rb") as opened:
+        return opened.read(len(ELF)) == ELF
+
+
+def _imports_only_neighbors(script: str) -> bool:
+    neighbors = {path.stem for path in Path(script).parent.iterdir()} | {Path(script).parent.name}
+    return plugins.imported_names(Path(script)) <= neighbors | sys.stdlib_module_names

@@ -1,0 +1,74 @@
+"""`--resume` keeps the passes of items, but only for the same program and settings."""
+
+from dataclasses import replace
+
+import pytest
+from msgspec import structs
+from tests.harness.search.checklist.test_items import OF_KILLS, names_in, pool_of
+from tests.harness.search.simulated import ran_in, search_in, sound
+from tests.harness.trial.shrinking.pretend import LOST
+
+from seatrial.harness.search.checklist.judging import ItemState
+from seatrial.harness.search.work.purposes import Item
+
+pytestmark = pytest.mark.slow
+ALL = {"replication", *OF_KILLS}
+
+
+@pytest.fixture
+def program(tmp_path):
+    (file := tmp_path / "program").write_text("first build")
+    return file
+
+
+def pool_using(*files, rule=sound):
+    pool = pool_of(rule)
+    with_evidence = pool.spoils
+
+    def with_files(job, run):
+        run = with_evidence(job, run)
+        return replace(run, examination=structs.replace(run.examination, files=[*map(str, files)]))
+
+    pool.spoils = with_files
+    return pool
+
+
+def items_run_in(root):
+    return {ran.purpose.name for ran in ran_in(root) if isinstance(ran.purpose, Item)}
+
+
+def test_searches_that_are_each_too_short_finish_the_checklist_together(program, tmp_path):
+    first = search_in(tmp_path / "a", pool_using(program), budget_s=10, limit_s=10)
+    passed = set(names_in(first, ItemState.PASSED)) - {"replication"}  # It must show the leader again.
+    assert first.validity == "UNKNOWN" and passed
+    second = search_in(tmp_path / "b", pool_using(program), budget_s=4, resume=tmp_path / "a")
+    assert (second.validity, items_run_in(tmp_path / "b")) == ("VALID", ALL - passed)
+    third = search_in(tmp_path / "c", pool_using(program), budget_s=4, resume=tmp_path / "b")
+    assert (set(names_in(third, ItemState.PASSED)), items_run_in(tmp_path / "c")) == (ALL, {"replication"})
+    assert {item.detail.count("earlier search") for item in third.checklist if item.name in OF_KILLS} == {1}
+
+
+@pytest.mark.parametrize("change", ["rebuilt", "removed", "unknown files", "options", "nodes", "client", "directory"])
+def test_no_pass_survives_a_change(change, program, tmp_path, monkeypatch):
+    search_in(tmp_path / "a", pool_using() if change == "unknown files" else pool_using(program), budget_s=1)
+    pool = pool_using(program)
+    match change:
+        case "rebuilt":
+            program.write_text("other build")
+        case "removed":
+            program.unlink()
+        case "directory":
+            monkeypatch.chdir(tmp_path)
+        case "options" | "nodes" | "client":
+            value = {"options": {"election_timeout_ms": "400"}, "nodes": 5, "client": "exec:true"}[change]
+            pool.base = structs.replace(pool.base, **{change: value})
+    search_in(tmp_path / "b", pool, budget_s=1, resume=tmp_path / "a")
+    assert items_run_in(tmp_path / "b") == ALL
+
+
+def test_an_item_that_has_once_failed_with_this_program_runs_again(program, tmp_path):
+    search_in(tmp_path / "a", pool_using(program), budget_s=1)
+    failing = pool_using(program, rule=lambda trial, kinds: [LOST] * ("kill" in kinds))
+    search_in(tmp_path / "b", failing, budget_s=1, resume=tmp_path / "a", items=["restart"])
+    search_in(tmp_path / "c", pool_using(program), budget_s=1, resume=tmp_path / "a")
+    assert items_run_in(tmp_path / "c") == {"replication", "restart"}
