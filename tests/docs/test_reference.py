@@ -120,7 +120,7 @@ INTERNAL = {
     for name, members in {
         "cluster": "allow_late_exit close connected_majority draw_from excuse_exit excuse_exits exits_of filtered "
         "last_state leaders_in links member_came member_left overdue_nodes poll record_messages sent_messages "
-        "still_serving unsupported_reason",
+        "still_serving unsupported_reason is_meant_to_run majority_under membership running_members standings",
         "Driver": "companion_ports gives_digests implements linked_ports tells_leader",
         "Node": "node",
         "cluster.kv": "close",

@@ -42,6 +42,7 @@ FIRST_LEADER: Final = 10.0
 LEADER: Final = 3.0
 POLL: Final = 0.1
 PAUSE: Final = 0.2  # after a round's writes, so that the followers get them
+WITH_OUTSIDERS: Final = 1.0  # so that a minority and the removed nodes beside it can attempt an election
 REORDER_PERCENT: Final = 40
 WRITES_PER_DELAY: Final = 5
 SLOW_START: Final = "its links were healed, because a node did not become ready without them"
@@ -188,6 +189,8 @@ class RoundRunner:
             outcome = await self._serve(planned, leader)
         else:
             await self._pause(PAUSE)
+        if planned.shape is Shape.SPLIT and self._outsiders():
+            await self._pause(WITH_OUTSIDERS)
         if killed_before is not None:
             record.returned, outage = killed_before
             self._killed = None if self._killed is killed_before else self._killed
@@ -222,6 +225,10 @@ class RoundRunner:
             await self._pause(POLL)
         record.membership = cluster.membership
 
+    def _outsiders(self) -> list[int]:
+        """Return the removed nodes that are still running."""
+        return [node for node in self._cluster.running() if not self._cluster.is_meant_to_run(node)]
+
     def _ranked(self) -> list[int]:
         """Return the members by their ranks: the last leader, the earlier ones, and then the others."""
         return list(filter(self._cluster.is_meant_to_run, dict.fromkeys([*self._leaders, *self._cluster.nodes])))
@@ -248,8 +255,7 @@ class RoundRunner:
     async def _connect(self, planned: Round, pivot: int, others: Sequence[int]) -> None:
         record = self._record
         record.shape, record.pivot = planned.shape, pivot
-        outsiders = [node for node in self._cluster.running() if not self._cluster.is_meant_to_run(node)]
-        record.sides = _sides_of(planned, pivot, others, outsiders)
+        record.sides = _sides_of(planned, pivot, others, self._outsiders())
         previous, self._cuts = self._cuts, []
         for targets, peers in _cuts_of(planned.shape, record.sides, others):
             if cut := await self._inject(Partition(mode=self._rounds.mode, peers=peers), targets):

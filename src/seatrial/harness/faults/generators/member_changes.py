@@ -93,13 +93,16 @@ class MemberChanges:
             episodes += self.next_episodes(lambda _: None, self._scope)
         return episodes
 
+    def can_get(self, choice: Choice) -> bool:
+        """Return whether the current members can get a fault. An emptied node would expect to find all nodes."""
+        if len(self._members) == self._scope.setting.nodes:
+            return True
+        return by_name(choice.kind).nodes_min <= len(self._members) and not choice.has(Trait.ERASES_DATA)
+
     def _narrowed(self, scope: Scope) -> Scope:
         """Return the scope of a cluster that has only the current members."""
-        count = len(self._members)
-        choices = [choice for choice in without_changes(scope.choices) if by_name(choice.kind).nodes_min <= count]
-        if count == scope.setting.nodes:  # A Compose project has further nodes, which some faults count.
-            choices = without_changes(scope.choices)
-        return replace(scope, choices=choices, setting=replace(scope.setting, nodes=count))
+        choices = [choice for choice in without_changes(scope.choices) if self.can_get(choice)]
+        return replace(scope, choices=choices, setting=replace(scope.setting, nodes=len(self._members)))
 
     def _change(self, kind: str, node: int) -> PlannedFault:
         return PlannedFault(at_us=0, duration_us=0, kind=kind, target=(node,), settings=by_name(kind).draw(self._rng))
@@ -143,8 +146,8 @@ def without_changes(choices: Sequence[Choice]) -> list[Choice]:
 
 
 def _may_overlap(episode: Episode) -> bool:
-    """Other loads have their own checks, which a change would disturb. Only one node at a time may lose its data."""
-    return episode.load in (Load.ANY, Load.STEADY) and not any(fault.has(Trait.ERASES_DATA) for fault in episode.faults)
+    """Other loads have their own checks, which a change would disturb."""
+    return episode.load in (Load.ANY, Load.STEADY)
 
 
 def _in_turn(changes: Sequence[PlannedFault], first_us: int, gap_us: int, until_us: int) -> list[PlannedFault]:

@@ -26,6 +26,7 @@ from seatrial.harness.faults.targets import Target, budget_of
 
 LENGTH: Final = 6
 FAILOVERS_LENGTH: Final = 12  # A node must lead twice before it can misuse what it remembers of an earlier term.
+NEW_MEMBERS_LENGTH: Final = 3
 BRIEF_LENGTH: Final = 4
 LEADERLESS_MAX: Final = 2  # Each such round costs the whole wait for a leader.
 SHAPES: Final = (*[Shape.SPLIT] * 5, Shape.STAR, Shape.BRIDGE, Shape.HEALED)
@@ -34,6 +35,7 @@ RESTARTS: Final = (Restarted.PIVOT, Restarted.OTHER, Restarted.ALL)
 RESTART_CHANCE: Final = 0.25
 RARE_RESTART_CHANCE: Final = 0.05
 NEW_MEMBERS_RESTART_CHANCE: Final = 0.6  # A restart makes a node read its members from its disk.
+NEW_MEMBERS_RESTARTS: Final = (*RESTARTS, Restarted.PIVOT, Restarted.PIVOT)  # One node then differs from the others.
 REMOVALS: Final = (Change.REMOVE_LEADER, Change.REMOVE_FOLLOWER, Change.REMOVE_FOLLOWER)
 KILL_CHANCE: Final = 0.1  # The followers then hold entries of which they do not know that they are committed.
 LARGEST_MINORITY_CHANCE: Final = 0.75
@@ -69,6 +71,7 @@ STRANDED: Final = {Amount.NONE: 2, Amount.ONE: 4, Amount.FEW: 4, Amount.SEVERAL:
 SHORT_STRANDED: Final = {Amount.ONE: 1, Amount.FEW: 1, Amount.SEVERAL: 2}
 SERVED: Final = {Amount.NONE: 6, Amount.ONE: 3, Amount.FEW: 3, Amount.BOUNDARY: 6, Amount.MANY: 1}
 RARELY_SERVED: Final = {Amount.NONE: 6, Amount.ONE: 1, Amount.FEW: 1}
+SERVED_BY_NEW_MEMBERS: Final = {Amount.ONE: 2, Amount.FEW: 2, Amount.BOUNDARY: 1}
 SERVED_NEAR_SNAPSHOT: Final = {Amount.NONE: 3, Amount.ONE: 1, Amount.FEW: 1, Amount.BOUNDARY: 1}
 
 
@@ -201,9 +204,11 @@ class _Drawer:
             rounds += [self._with_restart(self._changing(Change.NONE), NEW_MEMBERS_RESTART_CHANCE)]
             rounds += [self._changing(Change.ADD)]
             members += 1
-        shapes = SHAPES if members >= 3 and Partition.name in allowed_faults(scope) else (Shape.HEALED,)
-        later = [self._round(rng.choice(shapes), rng.choice(PIVOTS), STRANDED, SERVED) for _ in range(BRIEF_LENGTH)]
-        return [*rounds, *(self._with_restart(one, NEW_MEMBERS_RESTART_CHANCE) for one in later)]
+        shape = Shape.SPLIT if members >= 3 and Partition.name in allowed_faults(scope) else Shape.HEALED
+        for _ in range(NEW_MEMBERS_LENGTH):
+            later = self._round(shape, rng.choice(PIVOTS), SHORT_STRANDED, SERVED_BY_NEW_MEMBERS)
+            rounds.append(self._with_restart(later, NEW_MEMBERS_RESTART_CHANCE, NEW_MEMBERS_RESTARTS))
+        return rounds
 
     def _changing(self, change: Change) -> Round:
         return Round(change=change, order=self._followers_first(), served=self._writes(SERVED_NEAR_SNAPSHOT))
@@ -226,9 +231,9 @@ class _Drawer:
             served=self._writes(served),
         )
 
-    def _with_restart(self, one: Round, chance: float) -> Round:
+    def _with_restart(self, one: Round, chance: float, choices: Sequence[Restarted] = RESTARTS) -> Round:
         restarts = self._may_restart and self._rng.chance(chance)
-        return structs.replace(one, restart=self._rng.choice(RESTARTS)) if restarts else one
+        return structs.replace(one, restart=self._rng.choice(choices)) if restarts else one
 
     def _with_stops(self, one: Round) -> Round:
         kills_leader = self._may_restart and bool(one.served) and self._rng.chance(KILL_CHANCE)

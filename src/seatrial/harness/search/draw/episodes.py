@@ -74,10 +74,13 @@ def draw_episodes(scope: Scope, turn: Turn, rng: Rng, *, needs_every_fault: bool
             episodes.append(episode)
     episodes += members.last_episodes()
     for choice in without_changes(needed):
-        if not scope.uses[choice.kind]:
-            episodes += members.next_episodes(
-                partial(MIXED.draw, rng=rng.child("lacking")), Scope([choice], scope.setting)
-            )
+        if scope.uses[choice.kind]:
+            continue
+        draw, alone = partial(MIXED.draw, rng=rng.child("lacking")), Scope([choice], scope.setting)
+        if members.can_get(choice):
+            episodes += members.next_episodes(draw, alone)
+        elif first := draw(alone):
+            episodes.insert(0, first)
     return with_endings(episodes, scope, rng)
 
 
