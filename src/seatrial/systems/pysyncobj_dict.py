@@ -54,6 +54,7 @@ class Dict(Driver):
     clients = {"kv": Registers}
     maintenance = ("compact",)
     tunables = {"logCompactionMinEntries": (None, 100, 1000), "appendEntriesBatchSizeBytes": (None, 1024)}
+    removed_nodes = "stopped"  # Its manual stops a node after the removal.
     options_for = {"membership": {"dynamicMembershipChange": "true"}}
 
     def unavailable(self) -> str | None:

@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from seatrial.fault_traits import Trait
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.triggers import Event, Wait
 from seatrial.lifetimes.cancellation import cancel_and_wait
@@ -67,8 +68,11 @@ class Timetable:
             if event := await self.event_before(ending, end_ns):
                 await self.until_ns(min(end_ns, self._now_ns() + planned.until.delay_us * 1000))
             return event
-        await self.until_ns(end_ns)
-        if planned.ordered and planned.when is None:
+        keeps_order = planned.ordered and planned.when is None
+        # A change of members only accompanies the other faults of its episode, so it ends with them, early or late.
+        if not (keeps_order and planned.has(Trait.CHANGES_MEMBERS)):
+            await self.until_ns(end_ns)
+        if keeps_order:
             await self.until_ns(await self.due_ns(end_of(number, planned)))
         return None
 

@@ -26,6 +26,7 @@ from seatrial.harness.faults.episodes import (
     untargeted,
     without_delivery,
 )
+from seatrial.harness.faults.generators.member_changes import growth_in
 from seatrial.harness.faults.operations import TransferLeadership
 from seatrial.harness.faults.plan import QUIET_LOADS, Load, PlannedFault
 from seatrial.harness.faults.registry import by_name
@@ -53,9 +54,11 @@ def with_endings(episodes: Sequence[Episode], scope: Scope, rng: Rng) -> list[Ep
     if setting.nodes < 3 or not _absences(scope) or not setting.majority_wait_us or setting.writes_need_all_nodes:
         return list(episodes)
     ended = []
+    members = setting.nodes
     for number, episode in enumerate(episodes):
+        members += growth_in(episode)
         stream = rng.child(f"ending {number}")
-        if episode.load in QUIET_LOADS or not stream.chance(SHARE):
+        if members < 3 or episode.load in QUIET_LOADS or not stream.chance(SHARE):
             ended.append(episode)
         elif _may_skip_the_heal(episode, setting):
             ended.append(replace(episode, faults=[*episode.faults, *_ending(episode.faults, scope, stream)]))

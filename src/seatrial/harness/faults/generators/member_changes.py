@@ -17,12 +17,14 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cues import CueKind
+from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.episodes import ARMED_US, Episode, Scope, end_us, untargeted
 from seatrial.harness.faults.generators.members import OUTAGE_CHANCE, outage_at_write
 from seatrial.harness.faults.generators.storms import with_reaction_to
 from seatrial.harness.faults.membership import AddMember, RemoveMember
 from seatrial.harness.faults.plan import Choice, Load, PlannedFault
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.faults.triggers import Trigger
 
 PURPOSE: Final = "members"
@@ -143,6 +145,14 @@ class MemberChanges:
 def without_changes(choices: Sequence[Choice]) -> list[Choice]:
     """Return the choices for ordinary episodes. A change that the user has given a target is an ordinary fault."""
     return [choice for choice in choices if choice.target or not choice.has(Trait.CHANGES_MEMBERS)]
+
+
+def growth_in(episode: Episode) -> int:
+    """Return by how many members the cluster grows in an episode. The number is negative if it shrinks."""
+    faults: list[Fault | None] = []
+    for fault in (planned.build() for planned in episode.faults):
+        faults += [one.changing_fault for one in fault.rounds] if isinstance(fault, Rounds) else [fault]
+    return sum(isinstance(fault, AddMember) - isinstance(fault, RemoveMember) for fault in faults)
 
 
 def _may_overlap(episode: Episode) -> bool:
