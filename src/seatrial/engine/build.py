@@ -34,9 +34,12 @@ FLAGS: Final = ("-O1",)  # The engine spends its time in the kernel, so -O2 woul
 # These parts run inside the sandbox, so they are compiled without the flags that a caller adds.
 PART_FLAGS: Final = ("-O2", "-nostdlib", "-fno-stack-protector", "-Wl,--build-id=none")
 SHARED: Final = ("-fPIC", "-shared")
+# The agent must load with any C library, so it avoids the checked functions of glibc.
+JVM_AGENT_FLAGS: Final = ("-U_FORTIFY_SOURCE", "-fvisibility=hidden", "-Wno-unused-parameter")
 PARTS: Final = {
     "vdso": (*SHARED, f"-T{SOURCES}/guest/vdso.lds", "-Wl,--hash-style=both,-soname=linux-vdso.so.1"),
     "preload": (*SHARED, "-fno-builtin", str(SOURCES / "guest" / "python_lines.c")),
+    "jvm": (*SHARED, *JVM_AGENT_FLAGS, *map(str, sorted(SOURCES.glob("guest/jvm/*.c")))),
     "subreaper": ("-static", "-ffreestanding", "-fno-builtin"),
 }
 NOT_CALLS: Final = {"syscalls", "arch_specific_syscall"}  # The kernel names these two limits like calls.
@@ -116,7 +119,7 @@ def compile_engine(compiler: str, scratch: Path, flags: Sequence[str] = FLAGS) -
     for name, more in PARTS.items():
         versions = [SOURCES / "arch" / f"{architecture}.lds"] if name == "vdso" else []
         run(*PART_FLAGS, *more, "-o", f"{name}.bin", SOURCES / "guest" / f"{name}.c", *versions)
-    sources = sorted(path for path in SOURCES.rglob("*.c") if path.parent.name not in ("arch", "guest"))
+    sources = sorted(path for path in SOURCES.rglob("*.c") if path.parent.name not in ("arch", "guest", "jvm"))
     sources += sorted(SOURCES.glob(f"arch/{architecture}*.c"))
     assert len({source.stem for source in sources}) == len(sources), "the object files share one directory"
     with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:

@@ -18,7 +18,7 @@ from seatrial.engine.departures import Departures
 from seatrial.engine.lines import LineVisits, Unheld
 from seatrial.engine.loops import Loop
 from seatrial.engine.output import OutputFile, kept_position
-from seatrial.engine.stacks import Stack
+from seatrial.engine.stacks import Stack, add_announced_calls
 from seatrial.errors import CannotRunHere
 from seatrial.lifetimes.processes import open_pidfd
 
@@ -466,6 +466,8 @@ def _parse_of_command(execution: Execution, kind: str, rest: str) -> None:
         execution.held.append(Held(*map(int, rest.split())))
     elif kind == "python_frame":
         execution.stacks[-1] = execution.stacks[-1].with_python_frame(rest)
+    elif kind == "calls":
+        add_announced_calls(execution.stacks, rest)
     elif kind == "hashed":
         execution.hashed.append(rest)
     elif kind == "work":

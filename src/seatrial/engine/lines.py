@@ -24,7 +24,7 @@ class LineVisits(NamedTuple):
     @classmethod
     def parse(cls, record: str) -> LineVisits:
         key, visits, number, function, file = record.split()
-        return cls(int(key), int(visits), Frame(_decode(function), _decode(file), number))
+        return cls(int(key), int(visits), Frame(decode_text(function), decode_text(file), number))
 
 
 class Unheld(NamedTuple):
@@ -36,9 +36,9 @@ class Unheld(NamedTuple):
     @classmethod
     def parse(cls, record: str) -> Unheld:
         problem, _, language = record.partition(" ")
-        return cls(language, _decode(problem) or SILENT_RUNTIMES.get(language, "the engine does not support that"))
+        return cls(language, decode_text(problem) or SILENT_RUNTIMES.get(language, "the engine does not support that"))
 
 
 @lru_cache(maxsize=4096)
-def _decode(digits: str) -> str:
+def decode_text(digits: str) -> str:
     return bytes.fromhex(digits).removesuffix(b"\0").decode(errors="replace")

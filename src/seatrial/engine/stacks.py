@@ -18,6 +18,7 @@ from seatrial.engine.blocks.elf import MALFORMED
 from seatrial.engine.blocks.functions import Origin
 from seatrial.engine.blocks.sources import Sources
 from seatrial.engine.coverage import Block, ProgramCoverage
+from seatrial.engine.lines import decode_text
 from seatrial.frames import CHANNEL, CONDITION, LOCK, Frame, Waiters
 from seatrial.text.surrogates import encodable
 
@@ -57,7 +58,8 @@ class Stack(NamedTuple):
         thread: Its ID, or 0 for a goroutine.
         is_blocked: Whether it has waited for some time, without a deadline.
         owner: The thread that holds the mutex for which it waits, or 0.
-        python_frames: Its calls in the Python code of a command, the innermost first.
+        interpreted_frames: Its calls in the Python or Java code of a command, the innermost first.
+        awaits_lock: Whether its runtime has reported that it waits for a lock.
     """
 
     occasion: Occasion
@@ -67,7 +69,8 @@ class Stack(NamedTuple):
     is_blocked: bool
     owner: int
     calls: tuple[Block, ...]
-    python_frames: tuple[Frame, ...] = ()
+    interpreted_frames: tuple[Frame, ...] = ()
+    awaits_lock: bool = False
 
     @classmethod
     def parse(cls, record: str, programs: Sequence[ProgramCoverage]) -> Stack:
@@ -78,7 +81,18 @@ class Stack(NamedTuple):
     def with_python_frame(self, record: str) -> Stack:
         line, function, file = record.split()
         frame = Frame(_from_code_points(function), _from_code_points(file), "" if line == "0" else line)
-        return self._replace(python_frames=(*self.python_frames, frame))
+        return self._replace(interpreted_frames=(*self.interpreted_frames, frame))
+
+
+def add_announced_calls(stacks: list[Stack], record: str) -> None:
+    """Give the latest stack of a thread the calls that its runtime has announced."""
+    thread, awaits_lock, *calls = record.split()
+    fields = (call.split(":") for call in calls)
+    frames = tuple(Frame(decode_text(function), decode_text(file), line) for line, function, file in fields)
+    for index in reversed(range(len(stacks))):
+        if stacks[index].thread == int(thread):
+            stacks[index] = stacks[index]._replace(interpreted_frames=frames, awaits_lock=awaits_lock == "1")
+            return
 
 
 @lru_cache(maxsize=4096)
@@ -148,12 +162,12 @@ class Symbols:
         depth = next((depth for depth, call in enumerate(calls) if call.is_own), len(calls))
         called = [call.frame.function for call in calls[:depth]]
         waits = (what for what, pattern in WAITS.items() if any(map(pattern.search, called)))
-        waits_for = next(waits, "") if stack.is_blocked else ""
+        waits_for = LOCK if stack.awaits_lock else next(waits, "") if stack.is_blocked else ""
         is_first_function = all(GO_RUNTIME.match(call.frame.function) for call in calls[depth + 1 :])
         is_sending = GO_SEND in called
         is_event_loop = not stack.thread and is_first_function and not is_sending
         frames = [call.frame for call in calls if call.is_own]
-        return Thread(stack, (*frames, *_own_python_frames(stack)), waits_for, is_event_loop, is_sending)
+        return Thread(stack, (*frames, *_own_interpreted_frames(stack)), waits_for, is_event_loop, is_sending)
 
     def own_calls(self, stack: Stack) -> tuple[Frame, ...]:
         """Return the frames of `thread_of`, with the calls between them that the compiler has inlined.
@@ -164,7 +178,7 @@ class Symbols:
         for block in stack.calls:
             if block in self._calls and self._calls[block].is_own:
                 frames += [self._calls[block].frame, *self._inlining_callers(block)]
-        return (*frames, *_own_python_frames(stack)) or stack.python_frames
+        return (*frames, *_own_interpreted_frames(stack)) or stack.interpreted_frames
 
     def _inlining_callers(self, block: Block) -> list[Frame]:
         sources = self._sources[block.program]
@@ -175,8 +189,8 @@ class Symbols:
         return [Frame(caller.function, caller.file, str(caller.line)) for caller in callers]
 
 
-def _own_python_frames(stack: Stack) -> list[Frame]:
-    return [frame for frame in stack.python_frames if not INSTALLED_PYTHON.search(frame.file)]
+def _own_interpreted_frames(stack: Stack) -> list[Frame]:
+    return [frame for frame in stack.interpreted_frames if not INSTALLED_PYTHON.search(frame.file)]
 
 
 def _sources_of(program: ProgramCoverage, file: Path) -> Sources:

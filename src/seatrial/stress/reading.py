@@ -69,7 +69,6 @@ CACHED_RESULT: Final = _lines(
 FAILED_TESTS: Final = (
     _lines(r"^\[ RUN      \] (\S+)$(?=(?:\n(?!\[ RUN|\[       OK|\[  SKIPPED).*)*?\n\[  FAILED  \] \1)"),  # GoogleTest
     _lines(r"^\d+\) (\w+(?:\[.*\])?\([\w.$]+\))$"),  # JUnit 4
-    _lines(r"^(?:\[ERROR\] )?(?!Tests run)(\S+) .*Time elapsed.*<<< (?:FAILURE|ERROR)!$"),  # Maven
     _lines(r"^ *\d+/\d+ Test +#\d+: (.+?) \.* *(?:\*\*\*(?!Skipped|Not Run \(Disabled)|(?=Subprocess))"),  # CTest
 )
 # The first of these that matches gives the message, and the place if it has those groups.
@@ -216,11 +215,11 @@ def usage_error_in(output: str) -> str:
 
 def plain(output: str) -> str:
     """Remove events, colors, carriage returns, and the bytes with which Go marks its lines for `go test -json`."""
-    return re.sub(r"[\x16\x0e\x0f]|\r(?=\n)", "", without_colors(reports.EVENT.sub("", output)))
+    return re.sub(r"[\x16\x0e\x0f]|\r(?=\n)", "", without_colors(reports.ADDED.sub("", output)))
 
 
 def last_lines(output: str, count: int) -> list[str]:
-    end = reports.EVENT.sub("", output)[-MESSAGE_CHARACTERS_MAX:]
+    end = reports.ADDED.sub("", output)[-MESSAGE_CHARACTERS_MAX:]
     return [line.strip() for line in plain(end).splitlines() if line.strip()][-count:]
 
 

@@ -20,7 +20,9 @@ from seatrial.stress.result import Place, State
 from seatrial.text.surrogates import decode_json
 
 EVENT: Final = re.compile(r"\x1eseatrial (\{.*\})\r?\n")
-EVENT_BYTES: Final = re.compile(EVENT.pattern.encode())
+# The lines that a run would not have without Seatrial. A JVM announces the variable that has the engine's agent.
+ADDED: Final = re.compile(rf"{EVENT.pattern}|Picked up JAVA_TOOL_OPTIONS: -agentpath:/seatrial/jvm\.so\n")
+ADDED_BYTES: Final = re.compile(ADDED.pattern.encode())
 
 
 class Kind(StrEnum):
@@ -148,4 +150,4 @@ def report_of(events: Iterable[Event]) -> Report:
 
 def without_events(output: bytes) -> bytes:
     """Return an output as the user would see it without Seatrial."""
-    return EVENT_BYTES.sub(b"", output)
+    return ADDED_BYTES.sub(b"", output)

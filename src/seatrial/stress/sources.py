@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import linecache
 from pathlib import Path
+from typing import Final
 
 from seatrial.stress.result import Place
+
+JVM_SUFFIXES: Final = (".java", ".kt", ".scala", ".groovy")
+# A JVM names a file from its source root. These are the usual roots of a module, of its modules and of its siblings.
+JVM_ROOTS: Final = ("src/*/*", "src", "test", "*/src/*/*", "../*/src/*/*")
 
 
 def path_of(file: str, directory: str) -> str:
     """Return the whole path of a source file, or "". Rust names it from the workspace, above `directory`."""
-    parents = (Path(directory), *Path(directory).parents) if file else ()
+    parents = [Path(directory), *Path(directory).parents] if file else []
+    for roots in JVM_ROOTS if file.endswith(JVM_SUFFIXES) else ():
+        parents += sorted(root.resolve() for root in Path(directory).glob(roots))
     return next(filter(linecache.getlines, (str(parent / file) for parent in parents)), "")
 
 

@@ -37,7 +37,7 @@ from seatrial.stress.reading import plain, read
 from seatrial.stress.reports import without_events
 from seatrial.stress.result import FORMAT, Finding, Phase, Place, ShownHold, StressResult
 from seatrial.stress.runs import Reader, Rules
-from seatrial.stress.sources import source_at
+from seatrial.stress.sources import JVM_SUFFIXES, path_of, source_at
 from seatrial.stress.stuck import place_at, stuck_in
 from seatrial.stress.suites.discovery import command_in, prepared
 from seatrial.stress.suites.model import Invocation
@@ -209,6 +209,8 @@ def _explained(inquiry: Inquiry) -> Kept:
 
 def _shown(held: HeldAt, directory: str) -> ShownHold:
     place = place_at(held.frame) if held.frame else Place()
+    if place.file.endswith(JVM_SUFFIXES):
+        place = structs.replace(place, file=path_of(place.file, directory) or place.file)
     where = held.hold.place.where
     return ShownHold(
         place=place,

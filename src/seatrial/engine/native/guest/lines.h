@@ -11,7 +11,7 @@
 #include "guest/shared.h"
 
 #define LINE_REQUEST 0x656e696cul /* The first argument of each request. The second is one of these: */
-enum { REACH_LINE, AWAIT_HOLD, END_TURN, ANNOUNCE_RUNTIME, ANNOUNCE_ALONE };
+enum { REACH_LINE, AWAIT_HOLD, END_TURN, ANNOUNCE_RUNTIME, ANNOUNCE_ALONE, ANNOUNCE_CALLS };
 
 #define LINE_KEY_BITS 52 /* Keys are stored as numbers in JSON. */
 
@@ -20,6 +20,20 @@ typedef struct {
     uint64_t key;
     const char *file, *name;
 } Function;
+
+typedef struct {
+    const Function *function;
+    int line;
+} SourceLine;
+
+#define CALLS_MAX 8
+
+/* A thread's calls in the project's code, the innermost first. */
+typedef struct {
+    int count;
+    bool awaits_lock;
+    SourceLine lines[CALLS_MAX];
+} Calls;
 
 static inline long request_for_lines(long request, long first, long second, long third) {
     return raw_call(SYS_control_by_name, LINE_REQUEST, request, first, second, third);
@@ -70,4 +84,9 @@ static inline void announce_runtime(const char *problem) {
 /* Report whether all threads of this process but one are the runtime's own. No visit counts because of those. */
 static inline void announce_alone(bool is_alone) {
     request_for_lines(ANNOUNCE_ALONE, is_alone, 0, 0);
+}
+
+/* Report where the runtime keeps this thread's calls up to date. It does so if the engine cannot read its stacks. */
+static inline void announce_calls(const Calls *calls) {
+    request_for_lines(ANNOUNCE_CALLS, (long)calls, 0, 0);
 }

@@ -175,6 +175,7 @@ void expect_runtime(Process *process, const char *language);
 void allow_lines(const Thread *t);
 bool is_line_request(const Thread *t);
 bool serve_line_request(Thread *t);
+void report_announced_calls(const Thread *t, int count_min);
 void report_line_visits(void);
 
 /* ranks.c */

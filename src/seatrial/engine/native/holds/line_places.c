@@ -30,18 +30,21 @@ static Line *lines;
 static size_t line_count;
 static Runtime *runtimes;
 
-/* Called when a process has begun to execute an interpreter. */
+/* Called when a process has begun to execute an interpreter. A JVM starts its own threads before it loads the agent. */
 void expect_runtime(Process *process, const char *language) {
     process->runtime = allocate(sizeof *runtimes);
     *process->runtime = (Runtime){.next = runtimes, .language = language};
     runtimes = process->runtime;
+    process->is_alone = !strcmp(language, "Java");
 }
 
 /* Called before each turn of a thread. */
 void allow_lines(const Thread *t) {
     shared->counts_lines = is_command() && has_sibling(t) && counts_visits_of(t);
     shared->lines_left = LINES_PER_TURN;
-    if (shared->counts_lines && t->process->runtime) t->process->runtime->has_had_threads = true;
+    Runtime *runtime = t->process->runtime;
+    if (!runtime) return;
+    runtime->has_had_threads |= runtime->is_announced ? shared->counts_lines : t->tid != t->process->pid;
 }
 
 /* Return the start of a thread's text in hexadecimal, with its final zero. */
@@ -81,6 +84,22 @@ static void note_announcement(const Thread *t, u64 problem) {
     if (problem) t->process->runtime->problem = copy_text(t, problem);
 }
 
+/* Add to the thread's latest stack the calls that its runtime keeps, unless they are fewer than `count_min`. */
+void report_announced_calls(const Thread *t, int count_min) {
+    Calls calls;
+    if (!t->announced_calls || !peek(t, t->announced_calls, &calls, sizeof calls) || calls.count < count_min) return;
+    char record[CALLS_MAX * (4 * TEXT_BYTES + 32)] = "", *end = record;
+    Function function;
+    for (int i = 0; i < MIN(calls.count, CALLS_MAX); i++) {
+        if (!peek(t, (u64)calls.lines[i].function, &function, sizeof function)) break;
+        char *name = copy_text(t, (u64)function.name), *file = copy_text(t, (u64)function.file);
+        end += sprintf(end, " %d:%s:%s", calls.lines[i].line, name, file);
+        free(name);
+        free(file);
+    }
+    report("calls %d %d%s", t->tid, calls.awaits_lock, record);
+}
+
 bool is_line_request(const Thread *t) {
     return is_command() && t->in_call && t->call.number == SYS_control && t->call.args[0] == LINE_REQUEST;
 }
@@ -93,6 +112,7 @@ bool serve_line_request(Thread *t) {
     switch (t->call.args[1]) {
     case REACH_LINE: result = reach_line(t, args[0], args[1]); break;
     case AWAIT_HOLD:
+        report_announced_calls(t, 2); /* The hold has been reported without its callers. */
         if (t->coming_hold) begin_hold_of(t, t->coming_hold);
         t->coming_hold = NULL;
         ends_turn = true;
@@ -106,6 +126,7 @@ bool serve_line_request(Thread *t) {
         t->process->is_alone = args[0];
         allow_lines(t);
         break;
+    case ANNOUNCE_CALLS: t->announced_calls = args[0]; break;
     default: result = -EINVAL;
     }
     complete_call(t, result);

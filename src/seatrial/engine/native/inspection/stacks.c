@@ -50,6 +50,7 @@ static bool report_thread(const Thread *t, const Modules *modules, const char *o
     pid_t owner = is_blocked ? lock_owner(t) : 0;
     report("stack %s %d %lu %d %d %d%s", occasion, t->process->node, NOW, t->tid, is_blocked, owner, frames);
     report_python_frames(t);
+    if (modules) report_announced_calls(t, 1);
     return has_frame_pointers;
 }
 
@@ -102,6 +103,9 @@ static void report_goroutines(const Thread *t, const Modules *modules, const cha
 }
 
 void report_stacks(const char *occasion) {
+    EACH_THREAD(t) {
+        if (!t->dead && t->announced_calls && !t->process->code) report_stack_of(t, occasion, true);
+    }
     EACH_THREAD(leader) {
         if (leader->dead || leader->retired || leader->tid != leader->process->pid || !leader->process->code) continue;
         Modules modules = list_modules(leader);

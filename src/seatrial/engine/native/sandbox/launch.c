@@ -87,13 +87,22 @@ static bool configure_sanitizers(void) {
     return !setenv("ASAN_OPTIONS", "verify_asan_link_order=0", 0) && !setenv("LSAN_OPTIONS", "detect_leaks=0", 0);
 }
 
+/* Every JVM reads this variable. */
+static bool add_jvm_agent(void) {
+    const char *users = getenv("JAVA_TOOL_OPTIONS");
+    char *list;
+    if (!is_command()) return true;
+    return asprintf(&list, "%s%s-agentpath:%s", users ?: "", users ? " " : "", JVM_AGENT_FILE) >= 0 &&
+           !setenv("JAVA_TOOL_OPTIONS", list, 1);
+}
+
 static _Noreturn void become_program(int gate) {
     char go;
     struct sock_fprog program = {LENGTH(filter), filter};
     fix_other_limits();
     bool is_ready = read(gate, &go, 1) == 1 && (!options.parking || keep_capabilities());
     if (is_ready && reset_process() && hide_cpu() && prepend("LD_PRELOAD", PRELOAD_FILE) && configure_sanitizers() &&
-        trap_counter() && !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
+        add_jvm_agent() && trap_counter() && !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
         !syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_SPEC_ALLOW, &program))
         syscall(SYS_execve, options.program, options.command, environ);
     dprintf(2, "cannot prepare the first process (it needs 8 MiB of stack): %s\n", strerror(errno));

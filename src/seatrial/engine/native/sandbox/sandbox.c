@@ -19,10 +19,12 @@
 
 __asm__(".pushsection .rodata\nvdso_start: .incbin \"vdso.bin\"\nvdso_end:\n.popsection");
 __asm__(".pushsection .rodata\npreload_start: .incbin \"preload.bin\"\npreload_end:\n.popsection");
+__asm__(".pushsection .rodata\njvm_start: .incbin \"jvm.bin\"\njvm_end:\n.popsection");
 __asm__(".pushsection .rodata\nsubreaper_start: .incbin \"subreaper.bin\"\nsubreaper_end:\n.popsection");
 /* Unless these are hidden, arm64 reaches them through the GOT, in which its linker gives all the same address. */
 #pragma GCC visibility push(hidden)
 extern const char vdso_start[], vdso_end[], preload_start[], preload_end[], subreaper_start[], subreaper_end[];
+extern const char jvm_start[], jvm_end[];
 #pragma GCC visibility pop
 
 Shared *shared;
@@ -245,6 +247,7 @@ void enter_sandbox(void) {
     configure_loopback();
     create_shared_page();
     close(create_library(PRELOAD_FILE, preload_start, preload_end));
+    if (is_command()) close(create_library(JVM_AGENT_FILE, jvm_start, jvm_end));
     close(create_library(SUBREAPER_FILE, subreaper_start, subreaper_end));
     int work = open_directory(is_command() ? CHANGES_DIRECTORY : WORK_DIRECTORY);
     if (options.import && !copy_tree(import_directory, work))

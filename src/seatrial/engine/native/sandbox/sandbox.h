@@ -5,6 +5,7 @@
 #define WORK_DIRECTORY "/seatrial/run"
 #define VDSO_FILE "/seatrial/vdso"
 #define PRELOAD_FILE "/seatrial/preload.so"
+#define JVM_AGENT_FILE "/seatrial/jvm.so"
 #define SUBREAPER_FILE "/seatrial/subreaper"
 #define OUTPUT_FILE "/seatrial/output"
 

@@ -123,6 +123,7 @@ typedef struct Thread {
     u64 hold_debt_until;
     const struct Hold *hold;        /* The planned hold that has ended its latest step, if any. */
     const struct Hold *coming_hold; /* A hold at a line, which begins when the thread asks for that. */
+    u64 announced_calls;            /* The address at which its runtime keeps its calls, or 0. */
     u64 hold_expiry;                /* The time at which `hold` runs out, unless it is ended sooner. */
     struct Block *resumes_at;       /* The block of that hold, whose visit has been counted already. */
     int hurried_naps;               /* The number of its waits that were cut short since a planned hold began. */
