@@ -78,9 +78,9 @@ def environment() -> dict[str, str]:
     variables = {name: value for name, value in os.environ.items() if name not in IGNORED_VARIABLES}
     # Thousands of nodes start `python3`. A version manager's wrapper would take longer than the interpreter.
     variables["PATH"] = f"{sys.base_prefix}/bin:{os.environ['PATH']}:{CACHE}/tools/bin"
-    interpreters = [str(program.with_name("python")) for program in sorted(CACHE.glob("python3.*/bin/seatrial"))]
-    if interpreters:
-        variables.setdefault("SEATRIAL_TEST_PYTHONS", ":".join(interpreters))
+    for name, program in ("SEATRIAL_TEST_PYTHONS", "seatrial"), ("SEATRIAL_TEST_INTERPRETERS", "python"):
+        if programs := sorted(CACHE.glob(f"python3.*/bin/{program}")):
+            variables.setdefault(name, ":".join(str(path.with_name("python")) for path in programs))
     return variables
 
 

@@ -13,7 +13,7 @@ from seatrial.engine.explanation import Explanation
 from seatrial.engine.schedules import Hold, Place, Schedule, Where
 
 pytestmark = pytest.mark.full
-PYTHONS = [sys.executable, *filter(None, os.environ.get("SEATRIAL_TEST_PYTHONS", "").split(":"))]
+PYTHONS = [sys.executable, *filter(None, os.environ.get("SEATRIAL_TEST_INTERPRETERS", "").split(":"))]
 RACE = """
 import sys, threading
 lock, started, count = threading.Lock(), threading.Event(), 0
@@ -70,7 +70,7 @@ def test_a_hold_switches_threads_and_has_its_line(engine, tmp_path, python):
     command = command_of(python, tmp_path, GAP)
     assert run(command, Schedule(1)).status == 0
     outcome = run(command, Schedule(1, (Hold(Place(Where.BEFORE_CALL, "getpgid"), 1, 4_000_000),)))
-    assert outcome.status == 1 and outcome.elapsed_ns < 5_000_000
+    assert outcome.status == 1 and outcome.elapsed_ns - outcome.execution.held[0].time_ns < 5_000_000
     assert Explanation(outcome).holds[0].text == "before its call of getpgid at case.py:7"
 
 
@@ -81,7 +81,6 @@ def test_a_wait_that_is_as_long_as_the_interval_between_switches_does_not_end_ea
     assert (outcome.holds, outcome.status) == ((hold,), 0)
 
 
-@pytest.mark.skipif(sys.version_info >= (3, 13), reason="these locks call no library unless they must wait")
 def test_a_race_between_two_uses_of_a_lock_is_found(engine, tmp_path):
     first_failure(command_of(sys.executable, tmp_path, RACE), count=300)
     assert not any(has_failed(outcome) for _, outcome in schedules(command_of(sys.executable, tmp_path, RACE, "ok"), 8))

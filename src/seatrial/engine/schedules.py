@@ -277,6 +277,8 @@ class Planner:
     def _add(self, place: Place, seen: _Candidate) -> None:
         if place in self._avoided:
             return
+        if place not in self._candidates and place.where in IN_CODE:
+            self._near.clear()
         known = self._candidates.setdefault(place, seen)
         if seen.visits >= known.visits:
             known.visits, known.may_have_more = seen.visits, seen.may_have_more
@@ -413,8 +415,9 @@ class Planner:
         elif frame is None:
             return None
         else:
-            nearest = self._near.get(frame) or self._near.setdefault(frame, self._places_near(frame))
-            chances = {place: chance for place, chance in nearest.items() if place in self._candidates}
+            if frame not in self._near:
+                self._near[frame] = self._places_near(frame)
+            chances = {place: chance for place, chance in self._near[frame].items() if place in self._candidates}
         if not chances:
             return None
         drawn = self._draw(chances, 1, hold.duration_ns)[0]

@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+from functools import partial
 
 import pytest
 
@@ -33,6 +34,12 @@ main()
 """
 
 
+def output_of(python, directory, *words):
+    done = subprocess.run([python, *words], cwd=directory, capture_output=True, text=True, timeout=100)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.external
@@ -40,11 +47,7 @@ main()
 @pytest.mark.parametrize("python", PYTHONS or [NO_PYTHON])
 @pytest.mark.sampled(1)
 def test_runs_and_the_pytest_plugin_work_on_another_python(python, environment, tmp_path):
-    def run(*words):
-        done = subprocess.run([python, *words], cwd=tmp_path, capture_output=True, text=True, timeout=100)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
-
+    run = partial(output_of, python, tmp_path)
     (tmp_path / "plan.toml").write_text(
         '[[plan]]\nkind = "kill"\ntarget = [1]\nat_us = 500_000\nduration_us = 100_000\n'
     )
@@ -54,6 +57,20 @@ def test_runs_and_the_pytest_plugin_work_on_another_python(python, environment, 
     assert verdict["versions"]["python"] == run("--version").split()[1]
     (tmp_path / "test_cluster.py").write_text(CLUSTER_TEST)
     assert "1 passed" in run("-m", "pytest", "-q", f"--cluster-env={environment}")
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.external
+@pytest.mark.parametrize("python", PYTHONS or [NO_PYTHON])
+def test_a_trial_replays_under_the_engine_on_another_python(engine, python, tmp_path):
+    options = ["--env", "exact", "--workload", "kv", "--duration", "2s", "--seed", "1", "--out", "first"]
+    first, again = (
+        json.loads(output_of(python, tmp_path, "-m", "seatrial", "run", *words, "--json"))
+        for words in (options, ["first/trial.toml", "--out", "again"])
+    )
+    assert first["validity"] == again["validity"] == "VALID"
+    assert (tmp_path / "first/history.jsonl").read_bytes() == (tmp_path / "again/history.jsonl").read_bytes()
 
 
 @pytest.mark.slow
