@@ -36,7 +36,12 @@ class Unheld(NamedTuple):
     @classmethod
     def parse(cls, record: str) -> Unheld:
         problem, _, language = record.partition(" ")
-        return cls(language, decode_text(problem) or SILENT_RUNTIMES.get(language, "the engine does not support that"))
+        return cls(language, decode_text(problem) or SILENT_RUNTIMES.get(language, "the engine lacks that language"))
+
+    @property
+    def has_one_thread(self) -> bool:
+        """Whether the user's code runs in only one of the threads. Its calls are then all the places that it needs."""
+        return self.language == "Node.js"
 
 
 @lru_cache(maxsize=4096)

@@ -105,6 +105,7 @@ class Cause(Enum):
     MAY_HANG = auto()
     DEADLINE = auto()
     OUTPUT_TOO_LONG = auto()
+    LINES_NOT_HELD = auto()
     CANNOT_BE_HELD = auto()
     NO_HOLD = auto()
     NO_SCHEDULE = auto()

@@ -78,6 +78,9 @@ def _obstacles_of(track: Track) -> Iterator[Doubt]:
         yield Doubt(Cause.DEADLINE, times_s=(DEADLINE_WORK_S,))
     if track.has_unread_output:
         yield Doubt(Cause.OUTPUT_TOO_LONG)
+    for runtime in sorted(track.without_lines):
+        if not runtime.has_one_thread and not track.ran_no_test:
+            yield Doubt(Cause.LINES_NOT_HELD, (f"{runtime.language}, because {runtime.problem}",))
     has_failed = any(suspect.phase is track.main_phase for suspect in track.suspects)
     has_passed = track.schedules > 0 and not has_failed and not track.lookout.accepted
     if has_passed and track.durations.may_hang(track.cut_s, track.cut_wall_s):

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
 from seatrial.engine.command import Outcome, omits_leak_check
+from seatrial.engine.lines import Unheld
 from seatrial.engine.schedules import Schedule
 from seatrial.stress.delays import delayed_schedule
 from seatrial.stress.evidence import CONTROL_SCHEDULES
@@ -168,6 +169,7 @@ class Track:
         self.suspects: tuple[Suspect, ...] = ()
         self.unheld: list[Reading] = []
         self.harmless: set[str] = set()
+        self.without_lines: set[Unheld] = set()
         self.passing: Passing | None = None
         self.native: Run | None = None
         self.sample: Run | None = None
@@ -261,6 +263,7 @@ class Track:
         self.schedules += 1
         effort.ended += 1
         self.held += bool(run.schedule.holds)
+        self.without_lines.update(run.outcome.execution.unheld)
         self.virtual_s += run.virtual_s
         self.has_unread_output |= run.reading.is_incomplete
         self.observe(run)

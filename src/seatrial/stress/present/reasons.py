@@ -56,6 +56,7 @@ SENTENCES: Final = {
     ),
     Cause.DEADLINE: "one schedule had not ended after {0} of CPU time; set --timeout if it hangs, or leave it out",
     Cause.OUTPUT_TOO_LONG: "it printed over 16 MiB, and the part that was not kept may report a failure",
+    Cause.LINES_NOT_HELD: "its threads could not be held at their lines in {subjects}",
     Cause.CANNOT_BE_HELD: f"it is concurrent, but no thread could be held in {HOLD_ATTEMPTS} schedules",
     Cause.NO_HOLD: "it is concurrent, and {ended} before it got a hold",
     Cause.NO_SCHEDULE: "{ended} before its first schedule did",

@@ -55,6 +55,7 @@ def result_of(
     suite.leave_out("leak check", sum(track.omits_leak_check for one in programs for track in one.tracks))
     notes = [*suite.notes, *_notes_on_limits(programs), *_notes_on_subtests(failures)]
     tracks = [one for program in programs for track in program.tracks for one in (track, *track.subtests)]
+    notes += _notes_on_languages(tracks)
     least = _least_schedules(tracks) if end is End.USUAL else None
     sufficient_s = 0
     if least is not None and least < AMPLE_SCHEDULES:
@@ -287,6 +288,11 @@ def _notes_on_limits(programs: Sequence[ProgramTracks]) -> Iterator[str]:
                 how, limit = "with delays", track.later_limit
             if limit:
                 yield f"{track.case.name}, {how}, met a limit of the engine: {limit}"
+
+
+def _notes_on_languages(tracks: Sequence[Track]) -> Iterator[str]:
+    if any(runtime.has_one_thread for track in tracks for runtime in track.without_lines):
+        yield "Node.js has one thread of JavaScript, so it was held only at its system calls"
 
 
 def _notes_on_subtests(failures: Sequence[tuple[Inquiry, JudgedFailure]]) -> Iterator[str]:
