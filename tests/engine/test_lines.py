@@ -138,6 +138,20 @@ def test_only_own_lines_beside_another_thread_are_places(tmp_path):
     assert set(visits) == {"case.py:6", "own.py:1", "case.py:7", "case.py:8"}
 
 
+@pytest.mark.parametrize(("source", "is_own"), [("src/shop/cart.py", True), ("shop/settings.toml", False)])
+def test_an_installed_copy_of_the_project_is_own_code(tmp_path, source, is_own):
+    packages = "env/lib/python3.11/site-packages"
+    for name in (f"{packages}/shop/cart.py", source):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text("import threading; threading.Event().wait()\n")
+    code = BESIDE_A_THREAD.format(f"import sys; sys.path.insert(0, {packages!r}); import shop.cart")
+    outcome = run(command_of(sys.executable, tmp_path, code), Schedule(1))
+    assert ("cart.py:1" in {line.frame.location for line in outcome.execution.line_visits}) == is_own
+    assert [stuck.frames[0].location for stuck in Explanation(outcome).stuck] == [
+        "cart.py:1" if is_own else "case.py:6"
+    ]
+
+
 @every_python
 def test_a_loop_that_counts_until_it_is_stopped_ends_and_repeats(tmp_path, python):
     first, second = (run(command_of(python, tmp_path, SPINNING), Schedule(1)) for _ in range(2))

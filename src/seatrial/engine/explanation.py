@@ -76,8 +76,9 @@ class Explanation:
     def __init__(self, outcome: Outcome, find_file: Callable[[str], Path | None] = Path) -> None:
         self._outcome = outcome
         self._stacks = outcome.execution.stacks
-        self._symbols = Symbols(self._stacks, outcome.execution.coverage.programs, find_file)
         self._lines = frames_of_lines(outcome.execution)
+        own_files = {line.file for line in self._lines.values()}
+        self._symbols = Symbols(self._stacks, outcome.execution.coverage.programs, find_file, own_files)
 
     @cached_property
     def holds(self) -> list[HeldAt]:

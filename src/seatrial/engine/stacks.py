@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from enum import StrEnum
 from functools import lru_cache
 from pathlib import Path
@@ -120,11 +120,19 @@ _sources: dict[str, Sources] = {}  # by hash. A worker of a search examines the 
 
 
 class Symbols:
-    """The source lines of some stacks. The calls in a program that cannot be read are omitted."""
+    """The source lines of some stacks. The calls in a program that cannot be read are omitted.
+
+    `own_files` are those whose lines a runtime has announced. They are the project's even if they are installed.
+    """
 
     def __init__(
-        self, stacks: Iterable[Stack], programs: Sequence[ProgramCoverage], find_file: Callable[[str], Path | None]
+        self,
+        stacks: Iterable[Stack],
+        programs: Sequence[ProgramCoverage],
+        find_file: Callable[[str], Path | None],
+        own_files: Container[str] = (),
     ) -> None:
+        self._own_files = own_files
         blocks = {block for stack in stacks for block in stack.calls}
         self._calls: dict[Block, Call] = {}
         self._sources: dict[str, Sources] = {}
@@ -167,7 +175,7 @@ class Symbols:
         is_sending = GO_SEND in called
         is_event_loop = not stack.thread and is_first_function and not is_sending
         frames = [call.frame for call in calls if call.is_own]
-        return Thread(stack, (*frames, *_own_interpreted_frames(stack)), waits_for, is_event_loop, is_sending)
+        return Thread(stack, (*frames, *self._own_interpreted_frames(stack)), waits_for, is_event_loop, is_sending)
 
     def own_calls(self, stack: Stack) -> tuple[Frame, ...]:
         """Return the frames of `thread_of`, with the calls between them that the compiler has inlined.
@@ -178,7 +186,7 @@ class Symbols:
         for block in stack.calls:
             if block in self._calls and self._calls[block].is_own:
                 frames += [self._calls[block].frame, *self._inlining_callers(block)]
-        return (*frames, *_own_interpreted_frames(stack)) or stack.interpreted_frames
+        return (*frames, *self._own_interpreted_frames(stack)) or stack.interpreted_frames
 
     def _inlining_callers(self, block: Block) -> list[Frame]:
         sources = self._sources[block.program]
@@ -188,9 +196,9 @@ class Symbols:
             return []
         return [Frame(caller.function, caller.file, str(caller.line)) for caller in callers]
 
-
-def _own_interpreted_frames(stack: Stack) -> list[Frame]:
-    return [frame for frame in stack.interpreted_frames if not INSTALLED_PYTHON.search(frame.file)]
+    def _own_interpreted_frames(self, stack: Stack) -> list[Frame]:
+        frames = stack.interpreted_frames
+        return [frame for frame in frames if frame.file in self._own_files or not INSTALLED_PYTHON.search(frame.file)]
 
 
 def _sources_of(program: ProgramCoverage, file: Path) -> Sources:

@@ -6,6 +6,7 @@
  */
 #include "guest/lines.h"
 #include "guest/python_api.h"
+#include "guest/python_files.h"
 
 #define FIRST_WITH_MONITORING 0x030c0000
 #define NESTED_EVALUATIONS_MAX 1000
@@ -19,25 +20,6 @@ typedef struct {
 
 static OwnFunction foreign; /* It stands for all code that is not the project's. */
 static ssize_t extra_index;
-
-static bool starts_with(const char *text, const char *start) {
-    while (*start && *text == *start) text++, start++;
-    return !*start;
-}
-
-static bool contains(const char *text, const char *part) {
-    while (*text && !starts_with(text, part)) text++;
-    return *text;
-}
-
-/* Generated code has a name such as <string>. */
-static bool is_own_file(const char *file) {
-    static const char *const installed[] = {"/lib/python3", "/lib64/python3", "/site-packages/", "/dist-packages/",
-                                            "/seatrial/stress/hooks/"};
-    for (size_t i = 0; i < sizeof installed / sizeof *installed; i++)
-        if (contains(file, installed[i])) return false;
-    return *file != '<';
-}
 
 static PyObject *encoded_attribute(PyObject *code, const char *name) {
     PyObject *text = PyObject_GetAttrString(code, name);
@@ -223,6 +205,7 @@ static void *define_threads(void) {
     void *definition = next_define_threads();
     if (is_prepared) return definition;
     is_prepared = true;
+    note_project_directory();
     if (Py_Version >= FIRST_WITH_MONITORING) PySys_AddAuditHook(on_audit_event, NULL);
     else intercept_starts(definition);
     announce_runtime(NULL);
