@@ -29,6 +29,7 @@ from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse
 from seatrial.inputs.argparse_errors import print_repetition
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom, command_of
 from seatrial.inputs.system_names import BUILTIN, shown_name, system_name
+from seatrial.lifetimes.threads import watching_threads
 from seatrial.stress.directories import is_of_stress
 
 # The headings of `run --help` and `search --help`. The options that are not listed come last.
@@ -68,7 +69,10 @@ def run_arguments(arguments: list[str]) -> int:
         return USAGE_ERROR
     try:
         command = command_line()
-        with command.make_context("seatrial", list(arguments), help_option_names=["-h", "--help"]) as context:
+        with (
+            command.make_context("seatrial", list(arguments), help_option_names=["-h", "--help"]) as context,
+            watching_threads(),
+        ):
             result = command.invoke(context)
     except click.exceptions.Exit as end:  # raised by --help and --version
         return end.exit_code

@@ -114,13 +114,17 @@ def beside(name: str, directory: Path) -> str:
 def local_imports(file: Path) -> list[Path]:
     """Return the Python files beside `file` that it imports, directly or indirectly, without running any of them.
 
-    An imported package contributes all of its Python files.
+    An imported package contributes all of its Python files. A directory without __init__.py, such as one of generated
+    gRPC stubs, contributes only the modules that are imported.
     """
     found, waiting = {file}, [file]
     while waiting:
-        for name in imported_names(waiting.pop()):
-            module, package = file.with_name(f"{name}.py"), file.with_name(name)
-            is_package = (package / "__init__.py").is_file() and name != "seatrial"
+        for name in _imported_modules(waiting.pop()):
+            path = name.replace(".", "/")
+            module, package = file.parent / f"{path}.py", file.parent / path
+            if name.partition(".")[0] == "seatrial":
+                continue
+            is_package = (package / "__init__.py").is_file()
             new = set(package.rglob("*.py") if is_package else [module] if module.is_file() else []) - found
             found |= new
             waiting += new
@@ -129,13 +133,20 @@ def local_imports(file: Path) -> list[Path]:
 
 def imported_names(file: Path) -> set[str]:
     """Return the top-level names of the absolute imports in a file."""
+    return {name.partition(".")[0] for name in _imported_modules(file)}
+
+
+def _imported_modules(file: Path) -> set[str]:
+    """Return each dotted name that may be a module which the absolute imports of a file load, with its parents."""
     try:
         nodes = list(ast.walk(ast.parse(file.read_bytes())))
     except (SyntaxError, ValueError):
         return set()  # the import itself reports the error, with its line
     names = [alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names]
-    names += [node.module for node in nodes if isinstance(node, ast.ImportFrom) and node.module and not node.level]
-    return {name.partition(".")[0] for name in names}
+    for node in nodes:
+        if isinstance(node, ast.ImportFrom) and node.module and not node.level:
+            names += [f"{node.module}.{alias.name}" for alias in node.names]
+    return {name.rsplit(".", dropped)[0] for name in names for dropped in range(name.count(".") + 1)}
 
 
 class PlainError(Exception):

@@ -138,7 +138,9 @@ def test_a_run_directory_keeps_the_local_files_that_a_driver_imports(tmp_path):
         "driver.py": "import json, wire\n",
         "wire.py": "import driver\ndef late():\n    from codec.frames import x\n",
         "codec/__init__.py": "",
-        "codec/frames.py": "x = 1\n",
+        "codec/frames.py": "from stubs import kv_pb2\n",
+        "stubs/kv_pb2.py": "",
+        "stubs/unused.py": "",
         "unrelated.py": "",
     }
     for name, text in files.items():
@@ -147,7 +149,10 @@ def test_a_run_directory_keeps_the_local_files_that_a_driver_imports(tmp_path):
     run = tmp_path / "run"
     run.mkdir()
     Trial(system=f"{tmp_path}/driver.py:Store").keep(run)
-    assert {str(path.relative_to(run)) for path in run.rglob("*.py")} == files.keys() - {"unrelated.py"}
+    assert {str(path.relative_to(run)) for path in run.rglob("*.py")} == files.keys() - {
+        "unrelated.py",
+        "stubs/unused.py",
+    }
     assert 'system = "driver.py:Store"' in (run / "trial.toml").read_text()
 
 

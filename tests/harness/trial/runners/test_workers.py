@@ -2,6 +2,7 @@
 
 import os
 import tempfile
+import threading
 import time
 from functools import partial
 
@@ -9,6 +10,7 @@ import pytest
 
 from seatrial.engine.execution import Settings, execute
 from seatrial.harness.trial.runners.workers import Call, Lost, Workers
+from seatrial.lifetimes.threads import watching_threads
 from seatrial.text.preparations import preparations
 
 
@@ -58,6 +60,23 @@ def test_the_files_of_a_run_under_the_engine_are_copied_out_when_it_is_cut_off(e
 def _write_and_wait_for_ever(out):
     script = "echo harm > history; echo written; while :; do /bin/sleep 1; done"
     execute(["/bin/sh", "-c", script], Settings(seed=1, files_out=out), output=lambda _: preparations.announce("done"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_thread", [False, True])
+def test_a_worker_is_no_fork_once_the_command_has_a_thread(has_thread, monkeypatch):
+    monkeypatch.setattr(tempfile, "gettempprefix", lambda: "only in a fork")
+    done, workers = threading.Event(), Workers()
+    try:
+        with watching_threads():
+            if has_thread:
+                threading.Thread(target=done.wait).start()
+            function = partial(eval, "__import__('tempfile').gettempprefix()")
+            workers.start(Call(key=None, function=function, timeout_s=300, may_change_process=True))
+        assert workers.wait()[1] == ("tmp" if has_thread else "only in a fork")
+    finally:
+        done.set()
+        workers.close()
 
 
 def _prepare_for_ever():

@@ -26,6 +26,7 @@ from seatrial.engine.execution import StopRequested
 from seatrial.engine.template import templates
 from seatrial.harness.environments.local.temp_dirs import TemporaryWorkspace, sweep
 from seatrial.harness.trial.runners.process_pool import init_worker
+from seatrial.lifetimes.threads import has_new_threads
 from seatrial.text.preparations import preparations
 
 Result = TypeVar("Result")
@@ -79,6 +80,7 @@ class _Worker:
             else:
                 command = [
                     sys.executable,
+                    "-P",
                     "-m",
                     __name__,
                     str(theirs.fileno()),
@@ -150,7 +152,8 @@ class _Worker:
 class Workers:
     """Starts workers as they are needed, and keeps the idle ones until `close`.
 
-    They are forks of this process. Without `forks`, which suits a process with threads, each starts an interpreter.
+    They are forks of this process, unless its command has started threads or `forks` is false. Each then starts an
+    interpreter.
     """
 
     def __init__(self, *, forks: bool = True) -> None:
@@ -171,8 +174,9 @@ class Workers:
 
     def start(self, call: Call[Any]) -> None:
         # A fork is cheap, whereas an idle worker has a template of the engine, which would end with it.
-        is_disposable = call.may_change_process and self._forks
-        self._busy.append(_Worker(forks=True) if is_disposable else self._idle_worker())
+        forks = self._forks and not has_new_threads()
+        idle = None if call.may_change_process and forks else self._idle_worker()
+        self._busy.append(idle or _Worker(forks=forks))
         self._busy[-1].begin(call)
 
     def wait(self, timeout_s: float = math.inf) -> tuple[Any, Any] | None:
@@ -188,13 +192,13 @@ class Workers:
             return worker.call.key, self._result_of(worker, message)
         return None
 
-    def _idle_worker(self) -> _Worker:
+    def _idle_worker(self) -> _Worker | None:
         while self._idle:
             worker = self._idle.pop()
             if not worker.connection.poll():
                 return worker
             worker.kill()  # Only its death makes the connection readable.
-        return _Worker(forks=self._forks)
+        return None
 
     def _result_of(self, worker: _Worker, message: _Answer | EOFError | None) -> Any:
         if message is None:
