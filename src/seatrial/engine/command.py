@@ -12,7 +12,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cache
@@ -25,6 +25,7 @@ import msgspec
 from seatrial.engine import contacts, layers, polling
 from seatrial.engine.blocks.cache import disassembling, table_directory
 from seatrial.engine.blocks.marks import has_any_mark
+from seatrial.engine.command_templates import CommandTemplates
 from seatrial.engine.coverage import Block
 from seatrial.engine.denials import DenialCause, Denials, denials_of
 from seatrial.engine.execution import Execution, Settings, execute_until, host_mounts, mounts_in_order
@@ -49,7 +50,8 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
         writable: Directories that it can write to, besides `layers.usual_directories`.
         limit_s: The virtual time after which it is stopped.
         spin_s: The CPU time after which a thread that makes no system call ends the run.
-        selection: A text that the program can read from /seatrial/selection, such as the name of a test.
+        selection: A text that the program can read from /seatrial/selection, such as the name of a test. See
+            `command_templates`.
     """
 
     arguments: tuple[str, ...]
@@ -243,6 +245,7 @@ def run(
     keep: Sequence[str] = (),
     cancel: threading.Event | None = None,
     work_s_max: float = math.inf,
+    templates: CommandTemplates | None = None,
 ) -> Outcome:
     """Run a command under a schedule. Raises CannotRunHere.
 
@@ -250,6 +253,7 @@ def run(
         keep: Files and directories, or patterns for them. What the run writes there is copied to the host.
         cancel: An event that ends the run.
         work_s_max: The `Outcome.work_s` at which it ends as `Ending.COSTLY`. Until then, that changes nothing.
+        templates: Those that the caller keeps between its runs.
     """
     program = command.program()
     if failure := cannot_start(command, program):
@@ -261,7 +265,7 @@ def run(
             if keep:
                 changes = stack.enter_context(tempfile.TemporaryDirectory(prefix="seatrial-changes-"))
                 settings = replace(settings, files_out=Path(changes))
-            outcome = run_with(command, schedule, settings, cancel=cancel)
+            outcome = run_with(command, schedule, settings, cancel=cancel, templates=templates)
             if _has_lacked_stand_ins(command, settings, outcome):
                 continue
             if settings.files_out:
@@ -285,8 +289,12 @@ def run_with(
     *,
     cancel: threading.Event | None = None,
     engine: Path | None = None,
+    templates: CommandTemplates | None = None,
 ) -> Outcome:
     """Run a command with complete settings. With a bundle's `engine`, it is a replay, which is run just as given."""
+    if templates is None:
+        with closing(CommandTemplates()) as own:
+            return run_with(command, schedule, settings, cancel=cancel, engine=engine, templates=own)
 
     def attempt(plan: polling.Plan) -> polling.Attempt:
         bounds_ns = [bound for bound in (settings.work_max_ns, plan.work_max_ns) if bound]
@@ -299,7 +307,9 @@ def run_with(
             finds_spins=plan.finds_spins,
             polling_max_ns=plan.polling_max_ns,
         )
-        execution, output, _ = execute_until(command.arguments, changed, cancel.is_set if cancel else bool, engine)
+        execution, output = templates.execute_until(
+            command.arguments, changed, cancel.is_set if cancel else bool, engine
+        )
         return polling.Attempt(plan, execution, output)
 
     given = polling.Plan(schedule.holds, schedule.ranking, tuple(settings.spin_places))

@@ -67,6 +67,7 @@ class Settings:
         known_hashes: The `Execution.hashed` of earlier runs.
         holds: Each is the result of `schedules.Hold.encode`.
         ranking: The result of `schedules.Ranking.encode`.
+        start_ns: The time at which a copy of a `template` begins.
         selection: The content of /seatrial/selection, if that file is to exist.
         subtest: The `schedules.Schedule.subtest`.
         surveys: The blocks whose visits are counted, as a `schedules.Survey`.
@@ -117,6 +118,7 @@ class Settings:
     known_hashes: Sequence[str] = ()
     holds: Sequence[str] = ()
     ranking: str | None = None
+    start_ns: int | None = None
     selection: str | None = None
     subtest: str | None = None
     surveys: int | None = None
@@ -208,6 +210,8 @@ class Execution:
         waiting: The system call of each thread at a deadlock or at `until_ns`.
         read_only: The layers that could not be mounted, each with the reason.
         omits_output: Whether the output was so long that only its start and its end were kept.
+        without_template: Why a command with a selection has had to start from its beginning.
+        waited_s: The real time for which the run has waited for its template.
         denied: The error and the path of each file operation that only the sandbox's mounts may have prevented.
     """
 
@@ -251,6 +255,8 @@ class Execution:
     read_only: dict[str, str] = field(default_factory=dict)
     denied: list[tuple[int, str]] = field(default_factory=list)
     omits_output: bool = False
+    without_template: str = ""
+    waited_s: float = field(default=0, compare=False)
 
 
 class StopRequested(KeyboardInterrupt):

@@ -18,7 +18,7 @@ import subprocess
 import tempfile
 import threading
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Final, Literal, Self
@@ -32,6 +32,7 @@ from seatrial.engine.blocks.symbols import add_go_symbols
 from seatrial.engine.build import require_platform
 from seatrial.engine.bundle import ENGINE, Bundle
 from seatrial.engine.command import Command, Ending, Outcome, cannot_start, on_this_host, run_with, settings_of
+from seatrial.engine.command_templates import CommandTemplates
 from seatrial.engine.coverage import Block
 from seatrial.engine.execution import Execution, Settings
 from seatrial.engine.explanation import COMMAND_NODE, Explanation
@@ -123,12 +124,13 @@ class Stored:
         if failure := cannot_start(command, program):
             raise ValueError(os.fsdecode(failure.stderr).strip())
         command = msgspec.structs.replace(command, directory=os.path.realpath(command.directory))
-        settings, outcome = _run_with_paths(command, schedule, str(program))
-        used = Execution(inputs=[*outcome.execution.inputs], paths=[*outcome.execution.paths])
-        if also is not None:
-            _, other = _run_with_paths(command, also, str(program))
-            used.inputs += other.execution.inputs
-            used.paths += other.execution.paths
+        with closing(CommandTemplates()) as templates:
+            settings, outcome = _run_with_paths(command, schedule, str(program), templates)
+            used = Execution(inputs=[*outcome.execution.inputs], paths=[*outcome.execution.paths])
+            if also is not None:
+                _, other = _run_with_paths(command, also, str(program), templates)
+                used.inputs += other.execution.inputs
+                used.paths += other.execution.paths
         shown = {name: value for name, value in command.environment.items() if name in PLACES or name in public}
         lengths = {name: len(os.fsencode(value)) for name, value in command.environment.items()}
         directory.mkdir(parents=True, exist_ok=True)
@@ -215,6 +217,7 @@ class Stored:
         limit_s: float = math.inf,
         cancel: threading.Event | None = None,
         work_s_max: float = math.inf,
+        templates: CommandTemplates | None = None,
     ) -> Outcome:
         """Run the stored files under any schedule. Raises CannotRunHere or ValueError.
 
@@ -223,7 +226,7 @@ class Stored:
         """
         command = msgspec.structs.replace(self.command, limit_s=min(limit_s, self.command.limit_s))
         settings = settings_of(command, schedule, self.record.program, work_s_max)
-        return run_with(command, schedule, self._with_stored_files(settings), cancel=cancel)
+        return run_with(command, schedule, self._with_stored_files(settings), cancel=cancel, templates=templates)
 
     def is_exact(self, outcome: Outcome) -> bool:
         return (outcome.ending, outcome.digest) == (self.record.ending, self.record.digest)
@@ -301,9 +304,11 @@ class JustStored(Stored):
     outcome: Outcome
 
 
-def _run_with_paths(command: Command, schedule: Schedule, program: str) -> tuple[Settings, Outcome]:
+def _run_with_paths(
+    command: Command, schedule: Schedule, program: str, templates: CommandTemplates
+) -> tuple[Settings, Outcome]:
     with on_this_host(command, settings_of(command, schedule, program)) as settings:
-        return settings, run_with(command, schedule, replace(settings, omits_paths=False))
+        return settings, run_with(command, schedule, replace(settings, omits_paths=False), templates=templates)
 
 
 def keep_variables(variables: Mapping[str, str]) -> str:

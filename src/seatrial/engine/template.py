@@ -5,6 +5,7 @@ Invariant: a template does not depend on the seed or the trial. A run is the sam
 
 from __future__ import annotations
 
+import select
 import socket
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -14,6 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from seatrial.engine.execution import (
+    POLL_MS,
     Execution,
     Settings,
     execute,
@@ -21,10 +23,11 @@ from seatrial.engine.execution import (
     start_engine,
     stop_engine,
 )
+from seatrial.engine.output import OutputFile
 from seatrial.errors import CannotRunHere
 
 
-class _Start(NamedTuple):
+class Start(NamedTuple):
     """Everything that a template depends on."""
 
     command: Sequence[str]
@@ -32,10 +35,10 @@ class _Start(NamedTuple):
     engine: Path | None
 
 
-class _Template:
-    """A command that has run under the engine up to the request `PARK`. Raises CannotRunHere."""
+class Template:
+    """A command that has run under the engine up to the request `PARK`, unless it has ended or `must_stop` first."""
 
-    def __init__(self, start: _Start) -> None:
+    def __init__(self, start: Start, must_stop: Callable[[], bool] = bool) -> None:
         self.start = start
         ours, theirs = socket.socketpair()
         with ours, tempfile.NamedTemporaryFile(prefix="seatrial-exact-") as report, tempfile.TemporaryFile() as output:
@@ -44,24 +47,30 @@ class _Template:
                 self.process = start_engine(
                     start.command, settings, start.engine, report=report, output=output, errors=output
                 )
-            is_parked = False
+            self.is_parked = False
             try:
-                is_parked = bool(ours.recv(1))
+                self.is_parked = _await_byte(ours, must_stop)
             finally:
-                if not is_parked:
+                if not self.is_parked:
                     stop_engine(self.process)
             self.execution = read_report(self.process, report, output)
-            if not is_parked:
-                output.seek(0)
-                printed = output.read().decode(errors="replace").strip()[-2000:]
-                raise CannotRunHere(self.execution.failure or f"the harness did not start: {printed}")
+            self.output = OutputFile(output).read()
+
+
+def _await_byte(channel: socket.socket, must_stop: Callable[[], bool]) -> bool:
+    poller = select.poll()
+    poller.register(channel, select.POLLIN)
+    while not must_stop():
+        if poller.poll(POLL_MS):
+            return bool(channel.recv(1))
+    return False
 
 
 class Templates:
     """Starts templates. It stops each after its run, except within `kept`."""
 
     def __init__(self) -> None:
-        self._latest: _Template | None = None
+        self._latest: Template | None = None
         self._keepers = 0
 
     @contextmanager
@@ -88,7 +97,7 @@ class Templates:
         same = Settings(seed=0, environment=settings.environment, shares=settings.shares, mounts=settings.mounts)
         with self.kept():
             try:
-                template = self._running(_Start(command, same, engine), before_start)
+                template = self._running(Start(command, same, engine), before_start)
             except CannotRunHere as error:
                 return Execution(failure=str(error))
             execution = execute(command, replace(settings, template=template.process.pid), output=output, engine=engine)
@@ -96,14 +105,18 @@ class Templates:
         execution.paths = template.execution.paths + execution.paths
         return execution
 
-    def _running(self, start: _Start, before_start: Callable[[], object]) -> _Template:
+    def _running(self, start: Start, before_start: Callable[[], object]) -> Template:
         latest = self._latest
         if latest is not None and latest.start == start and latest.process.poll() is None:
             return latest
         self._stop()
         before_start()
-        self._latest = _Template(start)
-        return self._latest
+        template = Template(start)
+        if not template.is_parked:
+            printed = template.output.decode(errors="replace").strip()[-2000:]
+            raise CannotRunHere(template.execution.failure or f"the harness did not start: {printed}")
+        self._latest = template
+        return template
 
     def _stop(self) -> None:
         latest, self._latest = self._latest, None

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.engine.command import Outcome
+from seatrial.engine.command_templates import CommandTemplates
 from seatrial.engine.schedules import Schedule
 from seatrial.engine.stored import Stored
 from seatrial.errors import CannotRunHere
@@ -70,11 +71,12 @@ class Measurement:
         self._progress = progress
         self._reader = failure.reader_for(self._stored)
         self._cancel = threading.Event()
+        self._templates = CommandTemplates()
         self._end_s = preparations.clock_s() + settings.time_limit_s
 
     def run(self, passes_max: float) -> Rate:
         """Return the rate of the stored failure, or give up if `passes_max` schedules pass. Raises NoStoredProgram."""
-        with ThreadPoolExecutor(self._settings.jobs) as pool:
+        with closing(self._templates), ThreadPoolExecutor(self._settings.jobs) as pool:
             try:
                 replayed = self._await(pool.submit(self._stored.replay, self._cancel))
                 if replayed is None:
@@ -114,7 +116,7 @@ class Measurement:
                 running.append(self._start(pool, delayed or planner.next()))
 
     def _start(self, pool: ThreadPoolExecutor, schedule: Schedule) -> Future[Outcome]:
-        return pool.submit(self._today.run, schedule, cancel=self._cancel)
+        return pool.submit(self._today.run, schedule, cancel=self._cancel, templates=self._templates)
 
     def _await(self, future: Future[Outcome]) -> Outcome | None:
         """Return the outcome of a run, or None if the time has ended first."""

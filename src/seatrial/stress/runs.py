@@ -16,6 +16,7 @@ from typing import Final
 from msgspec import UNSET, structs
 
 from seatrial.engine.command import Command, Ending, Outcome, run, run_natively
+from seatrial.engine.command_templates import CommandTemplates
 from seatrial.engine.explanation import Explanation
 from seatrial.engine.schedules import Schedule
 from seatrial.inputs.durations import format_ms
@@ -91,8 +92,19 @@ class Runner:
         has_users_timeout: Whether the user has chosen the command's limit, so that no shorter one may decide.
     """
 
-    def __init__(self, case: Case, rules: Rules, cancel: threading.Event, *, limit_s: float) -> None:
+    def __init__(
+        self,
+        case: Case,
+        rules: Rules,
+        cancel: threading.Event,
+        *,
+        limit_s: float,
+        templates: CommandTemplates | None = None,
+    ) -> None:
         self.command = command_of(case.invocation, limit_s=limit_s)
+        if templates:
+            self.command = structs.replace(self.command, date_ns=templates.date_ns)
+        self._templates = templates
         self.rules = rules
         self.has_users_timeout = rules.timeout_s is not None
         self._reader = Reader(self.command, rules.fail_on, test=case.name if case.is_one_test else "")
@@ -121,8 +133,16 @@ class Runner:
         if self._cancel.is_set():
             raise Cancelled
         command, began_s = self.command_until(limit_s), preparations.clock_s()
-        outcome = run(command, schedule, keep=self._keep, cancel=self._cancel, work_s_max=self._work_s_max)
-        return replace(self.read(schedule, outcome), wall_s=preparations.clock_s() - began_s, limit_s=command.limit_s)
+        outcome = run(
+            command,
+            schedule,
+            keep=self._keep,
+            cancel=self._cancel,
+            work_s_max=self._work_s_max,
+            templates=self._templates,
+        )
+        wall_s = max(0, preparations.clock_s() - began_s - outcome.execution.waited_s)
+        return replace(self.read(schedule, outcome), wall_s=wall_s, limit_s=command.limit_s)
 
     def run_natively(self, timeout_s: float, *, ends_at_deadlock: bool) -> Run:
         outcome = run_natively(

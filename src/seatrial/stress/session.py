@@ -10,11 +10,13 @@ import resource
 import threading
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
 from msgspec import structs
 
+from seatrial.engine.command_templates import CommandTemplates
 from seatrial.engine.schedules import Planner
 from seatrial.env import Rng
 from seatrial.errors import CannotRunHere
@@ -61,6 +63,7 @@ class Session:
         self._progress = progress
         self._source_for = source_for
         self._cancel = threading.Event()
+        self._templates = CommandTemplates()
         window = math.ceil(RUNS_IN_FLIGHT_PER_WORKER * settings.jobs / max(1, len(suite.cases)))
         self.programs = [self._tracks_of(program, window) for program in suite.programs if program.cases]
         self._tracks = [track for program in self.programs for track in program.tracks]
@@ -82,7 +85,7 @@ class Session:
     ) -> Track:
         settings = self._settings
         seed = Rng(settings.seed).child(f"{case.group}/{case.title}").seed >> 12  # JSON keeps 53 bits.
-        runner = Runner(case, rules, self._cancel, limit_s=hangs.timeout_of(case, rules))
+        runner = Runner(case, rules, self._cancel, limit_s=hangs.timeout_of(case, rules), templates=self._templates)
         lookout = Lookout(case, settings.entries, foreign)
         source_for = lookout.focus if lookout.retried else self._source_for
         return Track(
@@ -100,7 +103,11 @@ class Session:
     def run(self, command: Sequence[str]) -> StressResult:
         """Return the result, also after Ctrl-C. The findings' directories are those of the store."""
         cpu_s, problem = _cpu_s(), ""
-        with preparations.noted_by(self._progress.prepare), ThreadPoolExecutor(self._settings.jobs) as pool:
+        with (
+            preparations.noted_by(self._progress.prepare),
+            ThreadPoolExecutor(self._settings.jobs) as pool,
+            closing(self._templates),
+        ):
             try:
                 self._work(pool)
             except KeyboardInterrupt:

@@ -165,7 +165,7 @@ class Track:
         self.wall_s = self.virtual_s = self.cut_s = self.cut_wall_s = 0.0
         self.first = Reading(ran=0, skipped=case.skipped_by_set_up) if case.skipped_by_set_up else Reading()
         self.is_costly = self.has_exceeded_deadline = self.omits_leak_check = self.has_unread_output = False
-        self.last_line = self.limit = self.later_limit = ""
+        self.last_line = self.without_template = self.limit = self.later_limit = ""
         self.suspects: tuple[Suspect, ...] = ()
         self.unheld: list[Reading] = []
         self.harmless: set[str] = set()
@@ -282,6 +282,7 @@ class Track:
     def _add_first(self, run: Run) -> None:
         # A test program has no cache of results, whatever its tests print.
         self.first = replace(run.reading, cached_result="") if self.case.group else run.reading
+        self.without_template = run.outcome.execution.without_template
         self.omits_leak_check = omits_leak_check(run.outcome)
         self.sample = run if self._keeps_sample else None
         self._learn(1)  # Every later schedule is based on this one, and the agenda needs to know its concurrency.

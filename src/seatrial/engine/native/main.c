@@ -108,6 +108,7 @@ static void parse(int argc, char **argv) {
         {"hold", 1, NULL, 'o'},
         {"ranking", 1, NULL, 'j'},
         {"subtest", 1, NULL, 'J'},
+        {"start_ns", 1, NULL, 'Y'},
         {"selection", 1, NULL, 'E'},
         {"layer", 1, NULL, 'l'},
         {"stand_in", 1, NULL, 'N'},
@@ -166,6 +167,7 @@ static void parse(int argc, char **argv) {
         case 'o': add_hold(optarg); break;
         case 'j': add_ranking(optarg); break;
         case 'J': options.subtest = optarg; break;
+        case 'Y': options.start = number(optarg); break;
         case 'E': options.selection = optarg; break;
         case 'l': add_layer(optarg); break;
         case 'N': options.stand_ins[options.stand_in_count++] = optarg; break;

@@ -53,7 +53,7 @@ def result_of(
         cases += _cases_of(program, judged_program.cases, reported, end)
     validity = verdict_on(judged, ended_early=bool(problem))
     suite.leave_out("leak check", sum(track.omits_leak_check for one in programs for track in one.tracks))
-    notes = [*suite.notes, *_notes_on_limits(programs), *_notes_on_subtests(failures)]
+    notes = [*suite.notes, *_notes_on_limits(programs), *_notes_on_starts(programs), *_notes_on_subtests(failures)]
     tracks = [one for program in programs for track in program.tracks for one in (track, *track.subtests)]
     notes += _notes_on_languages(tracks)
     least = _least_schedules(tracks) if end is End.USUAL else None
@@ -293,6 +293,11 @@ def _notes_on_limits(programs: Sequence[ProgramTracks]) -> Iterator[str]:
 def _notes_on_languages(tracks: Sequence[Track]) -> Iterator[str]:
     if any(runtime.has_one_thread for track in tracks for runtime in track.without_lines):
         yield "Node.js has one thread of JavaScript, so it was held only at its system calls"
+
+
+def _notes_on_starts(programs: Sequence[ProgramTracks]) -> Iterator[str]:
+    for reason in sorted({track.without_template for program in programs for track in program.tracks} - {""}):
+        yield f"each schedule had to import its test again, because after the imports {reason}"
 
 
 def _notes_on_subtests(failures: Sequence[tuple[Inquiry, JudgedFailure]]) -> Iterator[str]:

@@ -57,6 +57,7 @@ typedef struct {
     const char *report, *trace, *capture, *flow, *import, *export;
     const char *directory, *program, *tables; /* These and the next line are for a command (sandbox/command.c). */
     u64 date, user, group, surveys, stop_at_hold, is_unscheduled, ends_at_deadlock, omits_paths, finds_spins;
+    u64 start;                 /* The virtual time at which the template was parked. */
     const char *selection;     /* The content of SELECTION_FILE. */
     const char *subtest;       /* See holds/subtests.c. */
     u64 work_max, polling_max; /* See pace.c and spin.c. Each is in nanoseconds, or 0. */

@@ -23,6 +23,7 @@ static Address unpack_address(u64 packed) {
 
 /* The arguments are the request, a node, and the request's own arguments. */
 long call_control(Thread *t) {
+    if (is_command() && t->call.args[0] == PARK) return park_template(t);
     bool is_subreapers = t->process->is_subreaper && t->call.args[0] == LIST_MEMBERS;
     if (t->process->node && !is_subreapers) return -ENOSYS; /* For the system under test, the call does not exist. */
     if (t->call.args[1] >= NODES) return -EINVAL;

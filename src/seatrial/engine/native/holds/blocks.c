@@ -141,7 +141,13 @@ static bool is_interpreter(Program *program) {
     return true;
 }
 
-/* Called after exec, which has mapped the program and its loader. */
+/* Of Python's libraries, only the one with its locks has blocks. */
+static bool has_blocks(const Process *process, const char *path) {
+    if (process->is_python) return strstr(path, "/libc.so") || strstr(path, "/libc-");
+    return process->image && strcmp(path, PRELOAD_FILE);
+}
+
+/* Called after exec, which has mapped the program and its loader, and for the copy of a template. */
 void instrument_image(Thread *t) {
     Process *process = t->process;
     process->code = NULL;
@@ -157,11 +163,11 @@ void instrument_image(Thread *t) {
     Program *image = program_at(link, path);
     process->is_python = is_command() && image && !strcmp(image->table->runtime, "Python");
     if (is_command() && image && *image->table->runtime) expect_runtime(process, image->table->runtime);
-    if (!image || is_interpreter(image)) return;
-    process->image = image;
+    if (!image) return;
+    if (!is_interpreter(image)) process->image = image;
     FILE *maps = open_of_process(t->tid, "maps");
     for (Mapping each; next_mapping(maps, &each);) {
-        if (strcmp(each.access, "r-xp") || *each.name != '/') continue;
+        if (strcmp(each.access, "r-xp") || *each.name != '/' || !has_blocks(process, each.name)) continue;
         Program *program = strcmp(each.name, path) ? program_at(each.name, each.name) : image;
         if (program) add_code(t, program, each.start, each.end, each.offset);
     }
@@ -172,11 +178,10 @@ void instrument_image(Thread *t) {
 void instrument_mapping(Thread *t, u64 start) {
     const u64 *args = t->call.args;
     bool is_private_file = (args[3] & (MAP_TYPE | MAP_ANONYMOUS)) == MAP_PRIVATE;
-    bool has_blocks = t->process->image || t->process->is_python;
-    if (!has_blocks || !is_private_file || (int)args[2] != (PROT_READ | PROT_EXEC)) return;
+    bool may_have_blocks = t->process->image || t->process->is_python;
+    if (!may_have_blocks || !is_private_file || (int)args[2] != (PROT_READ | PROT_EXEC)) return;
     char path[PATH_BYTES];
-    if (!descriptor_path(t, args[4], path) || !strcmp(path, PRELOAD_FILE)) return;
-    if (t->process->is_python && !strstr(path, "/libc.so") && !strstr(path, "/libc-")) return; /* It has the locks. */
+    if (!descriptor_path(t, args[4], path) || !has_blocks(t->process, path)) return;
     int file = borrow(t, args[4]);
     Program *program = find_program(file, path);
     close(file);
@@ -213,6 +218,16 @@ static void set_armed(Block *block, bool is_armed, const Process *skipped) {
             if (is_armed) replace_opcode(t, address, entry, opcode_at(entry->code), BREAKPOINT);
             else replace_opcode(t, address, entry, BREAKPOINT, opcode_at(entry->code));
         }
+    }
+}
+
+/* Restore the code of a process that another engine will take over. */
+void remove_breakpoints(const Thread *t) {
+    for (const Code *code = t->process->code; code; code = code->next) {
+        const Entry *entries = code->program->table->entries;
+        size_t end = first_from(code->program, code->offset + code->end - code->start);
+        for (size_t i = first_from(code->program, code->offset); i < end; i++)
+            replace_opcode(t, address_in(code, &entries[i]), &entries[i], BREAKPOINT, opcode_at(entries[i].code));
     }
 }
 

@@ -84,6 +84,7 @@ Program *find_program(int file, const char *path);
 typedef enum { NO_BLOCK, PASSED_BLOCK, HELD_AT_BLOCK } Visit;
 void instrument_image(Thread *t);
 void instrument_mapping(Thread *t, u64 start);
+void remove_breakpoints(const Thread *t);
 Block *block_with_offset(Program *program, u64 offset);
 Block *block_at(const Process *process, u64 address);
 const Code *code_at(const Process *process, u64 address);
@@ -172,6 +173,7 @@ void report_call_visits(void);
 
 /* line_places.c */
 void expect_runtime(Process *process, const char *language);
+bool announces_lines(const Process *process);
 void allow_lines(const Thread *t);
 bool is_line_request(const Thread *t);
 bool serve_line_request(Thread *t);

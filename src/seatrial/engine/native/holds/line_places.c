@@ -38,6 +38,10 @@ void expect_runtime(Process *process, const char *language) {
     process->is_alone = !strcmp(language, "Java");
 }
 
+bool announces_lines(const Process *process) {
+    return process->runtime && process->runtime->is_announced && !process->runtime->problem;
+}
+
 /* Called before each turn of a thread. */
 void allow_lines(const Thread *t) {
     shared->counts_lines = is_command() && has_sibling(t) && counts_visits_of(t);

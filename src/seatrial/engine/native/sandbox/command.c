@@ -68,6 +68,7 @@ void enter_namespaces_as_user(int namespaces) {
 void prepare_command(void) {
     struct stat status;
     shared->is_command = true;
+    NOW = options.start;
     add_ethernet_device();
     MUST(!mknod(ERRORS_FILE, S_IFREG | 0644, 0) && !stat(ERRORS_FILE, &status));
     errors_inode = status.st_ino;

@@ -191,6 +191,8 @@ static void build_root(void) {
         else attach(trees[i], options.shares[i]);
     }
     free(trees);
+    /* From the namespace of a copy, /proc shows the template's files by their paths from the topmost mount. */
+    if (options.parking && is_command()) MUST(!syscall(SYS_mount, ".", "/", NULL, MS_MOVE, NULL));
     MUST(!chroot(".") && !chdir(WORK_DIRECTORY));
     struct stat status;
     MUST(!stat("/proc", &status));

@@ -76,3 +76,9 @@ Handler park_template;
 void join_template(void);
 void copy_template(pid_t engine);
 void adopt_copy(void);
+u64 pass_text(const char *text);
+
+/* command_template.c */
+void prepare_command_template(Thread *t);
+const char *directory_of_copy(const Thread *t);
+void adopt_command(Thread *t);

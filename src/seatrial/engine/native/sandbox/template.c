@@ -2,19 +2,26 @@
  *
  * One engine runs the template up to the request PARK, and leaves it stopped. The engine of each run joins its user
  * namespace, and creates all other namespaces anew. A copy therefore inherits the template's memory, and nothing else.
+ * A user's command can be a template too (command_template.c).
  */
 #include "sandbox/sandbox.h"
 #include "calls/calls.h"
 
 #include <linux/capability.h>
+#include <sys/file.h>
 #include <sys/prctl.h>
 #include <sys/time.h>
 
 /* A copy is the third process of its PID namespace. The C library remembers the ID, so the template has the same. */
 #define HARNESS_PID 3
 
+static bool has_all_capabilities(void) {
+    return is_command() && !options.user;
+}
+
 /* The template needs these to put a copy into other namespaces. The copy gives them up before it runs. */
 bool keep_capabilities(void) {
+    if (has_all_capabilities()) return true;
     static const int needed[] = {CAP_SYS_ADMIN, CAP_SYS_CHROOT, CAP_SYS_PTRACE};
     struct __user_cap_header_struct header = {_LINUX_CAPABILITY_VERSION_3, 0};
     struct __user_cap_data_struct sets[_LINUX_CAPABILITY_U32S_3];
@@ -69,25 +76,28 @@ static _Noreturn void keep_template(void) {
 /* The request returns only in a copy, or in a harness that is no template. */
 long park_template(Thread *t) {
     if (!options.parking) return 0;
+    if (is_command()) prepare_command_template(t);
     if (threads->next) fail("the harness has started a thread or a process while it imported its modules");
     PC(t->regs) -= SYSCALL_BYTES;
     hand_over(t);
-    report("end parked 0 0 0 0");
+    report("end parked 0 %lu 0 0", NOW);
     flush_report();
     keep_template();
 }
 
-static void join_namespace(const char *name, int kind) {
+static int template_lock; /* Several runs may start at once, but the template can have only one tracer. */
+
+static int join_namespace(const char *name, int kind) {
     char path[64];
     snprintf(path, sizeof path, "/proc/%lu/ns/%s", options.template, name);
     int fd = open(path, O_RDONLY);
     if (fd < 0 || setns(fd, kind)) fail("cannot join the template of the harness: %s", strerror(errno));
-    close(fd);
+    return fd;
 }
 
 void join_template(void) {
-    join_namespace("user", CLONE_NEWUSER);
-    join_namespace("pid_for_children", CLONE_NEWPID);
+    template_lock = join_namespace("user", CLONE_NEWUSER);
+    close(join_namespace("pid_for_children", CLONE_NEWPID));
 }
 
 static long make_call(Thread *t, long number, u64 a, u64 b) {
@@ -116,6 +126,7 @@ static Thread clone_of(Thread *t, int flags) {
  * A process in between dies at once, so that the copy becomes a child of the engine. */
 void copy_template(pid_t engine) {
     Thread template = {.tid = HARNESS_PID};
+    MUST(!flock(template_lock, LOCK_EX));
     take_over(&template);
     enter_namespaces_of(&template, engine, CLONE_NEWPID);
     Thread between = clone_of(&template, CLONE_VM);
@@ -123,11 +134,12 @@ void copy_template(pid_t engine) {
     MUST(!kill(between.tid, SIGKILL) && waitpid(between.tid, NULL, __WALL) == between.tid);
     MUST(inject(&template, SYS_wait4, between.tid, 0, __WALL, 0, 0, 0) == between.tid);
     hand_over(&template);
+    MUST(!flock(template_lock, LOCK_UN));
     hand_over(&copy);
 }
 
 /* Return the address of a copy of the text in the thread's memory. */
-static u64 pass_text(const char *text) {
+u64 pass_text(const char *text) {
     strcpy((char *)shared->scratch, text);
     return SCRATCH_ADDRESS;
 }
@@ -143,9 +155,17 @@ static void drop_capabilities(Thread *t) {
     make_call(t, SYS_capset, SCRATCH_ADDRESS, SCRATCH_ADDRESS + sizeof(struct __user_cap_header_struct));
 }
 
+static void adopt_harness(Thread *t) {
+    reopen(t, STDIN_FILENO, "/dev/null", O_RDONLY);
+    reopen(t, STDOUT_FILENO, OUTPUT_FILE, O_WRONLY | O_APPEND);
+    make_call(t, SYS_dup3, STDOUT_FILENO, STDERR_FILENO);
+    make_call(t, SYS_setsid, 0, 0);
+}
+
 /* Make the copy the first process of this run, in the state in which `launch` leaves a new program. */
 void adopt_copy(void) {
-    Thread *t = add_thread(HARNESS_PID, NULL, 0);
+    Thread *t = add_thread(HARNESS_PID, NULL, is_command() ? COMMAND_NODE : 0);
+    const char *directory = is_command() ? directory_of_copy(t) : WORK_DIRECTORY;
     take_over(t);
     MUST(!kill(t->tid, SIGCONT));
     enter_namespaces_of(t, getpid(), OWN_NAMESPACES);
@@ -154,12 +174,10 @@ void adopt_copy(void) {
     make_call(t, SYS_chroot, path, 0);
     make_call(t, SYS_munmap, VDSO_ADDRESS, VDSO_SIZE + SHARED_SIZE);
     map_vdso(t);
-    make_call(t, SYS_chdir, pass_text(WORK_DIRECTORY), 0);
-    reopen(t, STDIN_FILENO, "/dev/null", O_RDONLY);
-    reopen(t, STDOUT_FILENO, OUTPUT_FILE, O_WRONLY | O_APPEND);
-    make_call(t, SYS_dup3, STDOUT_FILENO, STDERR_FILENO);
-    make_call(t, SYS_setsid, 0, 0);
-    drop_capabilities(t);
+    make_call(t, SYS_chdir, pass_text(directory), 0);
+    if (is_command()) adopt_command(t);
+    else adopt_harness(t);
+    if (!has_all_capabilities()) drop_capabilities(t);
     PC(t->regs) += SYSCALL_BYTES;
     complete_call(t, 0);
 }

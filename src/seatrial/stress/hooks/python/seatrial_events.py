@@ -6,8 +6,11 @@ import gc
 import io
 import json
 import os
+import random
 import sys
 import traceback
+import warnings
+from contextlib import suppress
 from types import FrameType
 
 DIRECTORY = os.path.dirname(__file__)
@@ -15,6 +18,9 @@ STANDARD_LIBRARY = os.path.dirname(os.__file__) + os.sep
 SELECTION_FILE = "/seatrial/selection"  # The engine writes it if one test runs alone.
 LIST_VARIABLE = "SEATRIAL_LISTS_TESTS"
 MESSAGE_CHARACTERS_MAX = 1000
+SYS_CONTROL = 42 if os.uname().machine == "aarch64" else 180  # These two are those of `engine/control.py`.
+PARK = 26
+FIRST_RANDOM_STATE = random.getstate()
 
 
 class Channel:
@@ -64,14 +70,40 @@ def _write_each_line_at_once() -> None:
 
 
 def selection() -> str:
+    """Return the name of the test to run. It is "" in a template."""
     with open(SELECTION_FILE, "rb") as file:
         return os.fsdecode(file.read())
 
 
 def await_selection() -> str:
-    """Return the name of the test to run. The runner has collected its tests."""
-    gc.freeze()  # The collections at the end of the run would otherwise visit every imported object.
+    """Return the name of the test to run. The runner has collected its tests.
+
+    A template stops here, and each schedule goes on in a copy of it (`engine/command_templates.py`).
+    """
+    _end_idle_native_threads()
+    gc.collect()
+    gc.freeze()  # The collections of each copy would otherwise visit, and so copy, every imported object.
+    is_unseeded = random.getstate() == FIRST_RANDOM_STATE
+    with suppress(ImportError):
+        from ctypes import CDLL, c_long
+
+        CDLL(None).syscall(c_long(SYS_CONTROL), c_long(PARK))
+    if is_unseeded:
+        random.seed()
     return selection()
+
+
+def _end_idle_native_threads() -> None:
+    """A library such as NumPy's OpenBLAS ends its pool of threads before a fork, and starts it again when needed."""
+    python_threads = len(sys._current_frames())
+    if python_threads == 1 and len(os.listdir("/proc/self/task")) > 1:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore", DeprecationWarning)
+            child = os.fork()
+        if not child:
+            os._exit(0)
+        with suppress(ChildProcessError):
+            os.waitpid(child, 0)
 
 
 def describe(error: BaseException) -> dict[str, object]:

@@ -11,7 +11,7 @@ from collections.abc import Generator
 from typing import Any
 
 from pluggy import HookimplMarker
-from seatrial_events import Channel, await_selection, describe
+from seatrial_events import Channel, await_selection, describe, selection
 
 USAGE_ERRORS = ("UsageError", "ConftestImportFailure")
 USAGE_ERROR_STATUS = 4
@@ -48,9 +48,18 @@ class Selector:
 
     @hook(hookwrapper=True, tryfirst=True)
     def pytest_cmdline_main(self, config: Any) -> Generator[None, Any, None]:
-        if hasattr(config.option, "numprocesses"):  # The workers of pytest-xdist would each collect again.
-            config.option.numprocesses = 0
+        """Switch pytest-xdist off. It keeps its fixtures, but other plugins would start threads if they found it."""
+        if config.pluginmanager.hasplugin("xdist"):
+            config.option.numprocesses, config.option.dist = 0, "no"
+            plugins = config.pluginmanager._name2plugin
+            plugins["unused-xdist"] = plugins.pop("xdist")
         yield
+
+    def pytest_sessionstart(self, session: Any) -> None:
+        """A run that is no copy of a template collects only the file of its test."""
+        file = selection().partition("::")[0] if self._channel.selects else ""
+        if os.path.isfile(file):
+            session.config.args = [file]
 
     @hook(tryfirst=True)
     def pytest_runtestloop(self, session: Any) -> bool | None:
