@@ -30,6 +30,17 @@ for thread in threads: thread.join()
 assert len(made) == 1
 """
 GAP_LINE = 8
+UPDATING = """
+import sys, threading
+print(sys.version)
+counts = {{0: 0}}
+def add():
+    {}
+threads = [threading.Thread(target=add) for _ in range(2)]
+for thread in threads: thread.start()
+for thread in threads: thread.join()
+assert counts[0] == 2
+"""
 # Its first lines run while another thread exists, and its last one after that has ended.
 BESIDE_A_THREAD = """
 import threading
@@ -64,8 +75,8 @@ def trace(frame, event, argument):
         seen.append((event, frame.f_lineno))
         return trace
 def work():
-    first = sys.gettrace()
-    assert first is trace
+    work.tracer = sys.gettrace()
+    assert work.tracer is trace
 threading.settrace(trace)
 sys.settrace(trace)
 thread = threading.Thread(target=work)
@@ -107,6 +118,14 @@ def test_the_same_lines_pass_with_a_lock(tmp_path, python):
     outcomes = [outcome for _, outcome in schedules(command_of(python, tmp_path, REGISTRY, "fixed"), 8)]
     assert not any(map(has_failed, outcomes))
     assert all(outcome.execution.line_visits and not outcome.execution.unheld for outcome in outcomes)
+
+
+@every_python
+@pytest.mark.parametrize("update", ["counts[0] = counts.get(0) + 1", "counts[0] += 1"])
+def test_a_line_is_held_before_its_store_only_where_the_interpreter_can_switch_threads(tmp_path, python, update):
+    command = command_of(python, tmp_path, UPDATING.format(update))
+    can_switch = "get" in update or b"free-threading" in run(command, Schedule(1)).stdout
+    assert any(has_failed(outcome) for _, outcome in schedules(command, 60 if can_switch else 12)) == can_switch
 
 
 def test_a_hold_is_found_again_after_its_line_has_moved(tmp_path):

@@ -41,7 +41,7 @@ def publish():
     os.getpgid(0)
     is_complete = True
 threading.Thread(target=publish).start()
-assert is_complete or not is_ready
+os._exit(is_ready and not is_complete)
 """
 TIMED_WAIT = """
 import os, threading, time

@@ -9,10 +9,12 @@
 #define WEAK extern __attribute__((weak))
 #define METH_FASTCALL 0x80
 #define PyTrace_LINE 2
+#define PyTrace_OPCODE 7
 
 typedef struct PyObject PyObject;
 typedef struct PyInterpreterState PyInterpreterState;
-typedef int Tracer(PyObject *context, PyObject *frame, int event, PyObject *argument);
+typedef struct PyFrameObject PyFrameObject;
+typedef int Tracer(PyObject *context, PyFrameObject *frame, int event, PyObject *argument);
 
 typedef struct {
     const char *name;
@@ -21,7 +23,7 @@ typedef struct {
     const char *documentation;
 } PyMethodDef;
 
-/* Only the code for 3.11 uses the members of these three. */
+/* Only the code for 3.11 uses the members of these four. */
 typedef struct {
     void *earlier_members[8];
     PyMethodDef *m_methods;
@@ -37,6 +39,14 @@ typedef struct {
     PyObject *f_code;
 } InterpreterFrame;
 
+struct PyFrameObject {
+    void *earlier_members[3];
+    InterpreterFrame *f_frame;
+    PyObject *f_trace;
+    int f_lineno;
+    char f_trace_lines, f_trace_opcodes;
+};
+
 typedef PyObject *Evaluator(PyThreadState *thread, InterpreterFrame *frame, int throws);
 
 typedef struct {
@@ -49,7 +59,10 @@ WEAK BuiltInModule *PyImport_Inittab;
 WEAK PyObject _Py_NoneStruct;
 
 WEAK int PySys_AddAuditHook(int hook(const char *event, PyObject *arguments, void *context), void *context);
-WEAK PyObject *PySys_GetObject(const char *name);
+WEAK const char *Py_GetVersion(void);
+WEAK PyObject *PyImport_ImportModule(const char *name);
+WEAK PyObject *PyDict_GetItemString(PyObject *dictionary, const char *key);
+WEAK ssize_t PyBytes_Size(PyObject *bytes);
 WEAK void Py_IncRef(PyObject *object);
 WEAK void Py_DecRef(PyObject *object);
 WEAK PyObject *PyObject_GetAttrString(PyObject *object, const char *name);
@@ -61,7 +74,7 @@ WEAK long PyLong_AsLong(PyObject *number);
 WEAK void PyErr_Clear(void);
 WEAK void PyErr_Fetch(PyObject **type, PyObject **value, PyObject **traceback);
 WEAK void PyErr_Restore(PyObject *type, PyObject *value, PyObject *traceback);
-WEAK void *PyMem_RawMalloc(size_t size);
+WEAK void *PyMem_RawCalloc(size_t count, size_t size);
 WEAK void PyMem_RawFree(void *memory);
 WEAK PyThreadState *PyEval_SaveThread(void);
 WEAK void PyEval_RestoreThread(PyThreadState *thread);
@@ -82,5 +95,5 @@ WEAK void _PyInterpreterState_SetEvalFrameFunc(PyInterpreterState *interpreter, 
 WEAK PyThreadState *PyThreadState_Get(void);
 WEAK void PyThreadState_EnterTracing(PyThreadState *thread);
 WEAK void PyThreadState_LeaveTracing(PyThreadState *thread);
-WEAK PyObject *PyFrame_GetCode(PyObject *frame);
-WEAK int PyFrame_GetLineNumber(PyObject *frame);
+WEAK int PyFrame_GetLasti(PyFrameObject *frame);
+WEAK int PyFrame_GetLineNumber(PyFrameObject *frame);
