@@ -42,7 +42,7 @@ def test_a_command_that_may_load_further_code_has_no_list(command, is_rebuilt, n
     run.command_line(1).parent.mkdir(parents=True)
     run.command_line(1).write_text(command.format(here=shlex.quote(str(tmp_path)), python=sys.executable))
     run.trial.touch()
-    began = (tmp_path / "store").stat().st_ctime + (-1 if is_rebuilt else 1)
+    began = (tmp_path / "store").stat().st_mtime + (-1 if is_rebuilt else 1)
     os.utime(run.trial, (began, began))
     files = used_files(run, Trial(system=str(tmp_path / "store.toml"), environment="local"))
     assert [Path(file).name for file in files if file.startswith(str(tmp_path))] == names.split()

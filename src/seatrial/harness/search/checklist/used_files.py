@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import shutil
 import sys
 from collections.abc import Iterable, Sequence
-from importlib.util import source_from_cache
 from pathlib import Path
 from typing import Final
 
@@ -25,24 +25,25 @@ from seatrial.inputs import plugins
 from seatrial.inputs.files import PACKAGE
 
 NOT_COMPARED: Final = ("/proc/", "/sys/", "/dev/", f"{PACKAGE}/")  # Seatrial's own files have another digest.
+_COMPILED_COPY: Final = re.compile(r"\.\w+-\d+[\w.-]*\.pyc(\.\d+)?$")  # such as store.cpython-311.pyc
 
 
 def used_files(run: RunDirectory, trial: Trial) -> list[str]:
     """Return the files of the program, the system's description and the client, unless one has changed meanwhile."""
     try:
-        files = _opened_under_engine(run) if trial.runs_in.has_engine else _named_by_commands(run, trial)
+        files = _used_under_engine(run) if trial.runs_in.has_engine else _named_by_commands(run, trial)
         compared = {file for file in files if not file.startswith(NOT_COMPARED) and Path(file).is_file()}
         began = run.trial.stat().st_mtime
-        return [] if any(Path(file).stat().st_ctime > began for file in compared) else sorted(compared)
+        return [] if any(Path(file).stat().st_mtime > began for file in compared) else sorted(compared)
     except (OSError, ValueError):
         return []
 
 
-def _opened_under_engine(run: RunDirectory) -> list[str]:
-    """Python opens only the compiled form of a module, which it replaces when the source has changed."""
-    opened, _ = json.loads((run.root / POSTPONED / USED_FILES).read_bytes())
-    sources = [source_from_cache(file) if "/__pycache__/" in file else file for file in opened]
-    return [*sources, *files_in_command(run)]
+def _used_under_engine(run: RunDirectory) -> list[str]:
+    """Python only names the source of a module, and opens a compiled copy that it can replace at any time."""
+    opened, uses = json.loads((run.root / POSTPONED / USED_FILES).read_bytes())
+    paths = {*opened, *(path for _, path in uses), *files_in_command(run)}
+    return [path for path in paths if not _COMPILED_COPY.search(path)]
 
 
 def _named_by_commands(run: RunDirectory, trial: Trial) -> list[str]:

@@ -40,7 +40,7 @@ def known_facts(result: SearchResult) -> list[str]:
 
 
 def _unused_faults(result: SearchResult) -> list[str]:
-    return [kind for kind, count in result.faults.items() if not count]
+    return [] if result.chosen_items else [kind for kind, count in result.faults.items() if not count]
 
 
 def _other_omissions(result: SearchResult) -> list[str]:
@@ -55,7 +55,8 @@ def _other_omissions(result: SearchResult) -> list[str]:
 def not_tested(result: SearchResult) -> list[str]:
     """Return each thing that the search did not test, apart from single items of the checklist."""
     ineffective = [kind for kind in _unused_faults(result) if kind not in result.untried_faults]
-    faults = {"never took effect": ineffective, "were not tried": result.untried_faults}
+    untried = [kind for kind in _unused_faults(result) if kind in result.untried_faults]
+    faults = {"never took effect": ineffective, "were not tried": untried}
     texts = [f"faults that {outcome}: {', '.join(kinds)}" for outcome, kinds in faults.items() if kinds]
     return [*texts, *_other_omissions(result)]
 
