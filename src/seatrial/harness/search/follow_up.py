@@ -24,7 +24,7 @@ from seatrial.harness.search.work.tasks import Effort, Inquiry, Phase, Task
 from seatrial.harness.trial.shrinking.attempts import Attempt, Limits, Steps
 from seatrial.harness.trial.shrinking.reproduction import RUNS_MIN, Reproduction, measuring, store_reproductions
 from seatrial.harness.trial.shrinking.sequences import shrinking_sequences
-from seatrial.harness.trial.shrinking.shrink import shrinking
+from seatrial.harness.trial.shrinking.shrink import cut_at_anomalies, shrinking
 from seatrial.text.wording import plural
 
 # A long script may never get shorter, and a rare failure may never be measured well, so each step has a limit.
@@ -129,7 +129,7 @@ class FollowUp:
 
     def _study(self, finding: Finding, effort: Effort) -> Steps[None]:
         """A script of many writes is short, and each run is costly. `verify` measures it if it has a bundle."""
-        is_costly = has_many_writes(FaultPlan.from_data(finding.example.trial.plan))
+        is_costly = has_many_writes(FaultPlan.from_data(cut_at_anomalies(finding.example).plan))
         if is_costly and finding.example.trial.runs_in.has_engine:
             self._state.campaign.amend(finding, reproduction=Reproduction())
             return

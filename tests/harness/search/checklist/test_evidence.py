@@ -14,6 +14,7 @@ from seatrial.harness.faults.episodes import Scope, Setting, plan_of
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.output.log_lines import LogLine
 from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.search.checklist import needs
 from seatrial.harness.search.checklist.evidence import Records, admissible, evidence_in, receipts_in
 from seatrial.harness.search.checklist.item_runs import ItemRun
 from seatrial.harness.search.checklist.judging import ItemState, judge_item
@@ -137,6 +138,13 @@ def test_an_item_without_its_evidence_is_not_tested(name, change, reason):
 )
 def test_missing_evidence_names_the_setting_that_would_give_it(name, change, advice):
     assert advice in outcome(name, **change).detail
+
+
+def test_advice_that_has_been_followed_is_not_given():
+    both = needs.SNAPSHOT_TAKEN.describe_absence("")
+    assert "tunable" in both and "log_events" in both
+    remaining = needs.SNAPSHOT_TAKEN.describe_absence("", followed=[needs.FORCE_SNAPSHOTS])
+    assert "tunable" not in remaining and "log_events" in remaining
 
 
 def test_each_of_three_leaders_needs_a_successor():

@@ -151,7 +151,7 @@ class Stream(Client):
     words = ["--workload", "stream", "--client", f"{tmp_path}/broken.py:Stream", "--nodes", "1", "--duration", "150s"]
     status, verdict = run(tmp_path / "run", *words, "--rate", "20", "--faults", "none")
     assert status == 1
-    assert "final reads of stream got no response" in json.dumps(verdict)
+    assert "the check 'final reads' was cut short" in json.dumps(verdict)
     tries = [begun for begun, _ in RunDirectory(tmp_path / "run").load_history().pairs() if begun.f == "final-read"]
     assert 0 < len(tries) < 30  # with the pauses between them; a minute has room for over 60
 

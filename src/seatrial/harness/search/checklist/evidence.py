@@ -23,6 +23,7 @@ from seatrial.checkers.problems import OmissionKind
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.harness.cluster.snapshots import reports_receiving
 from seatrial.harness.faults.generators.plain import WITNESS, is_auxiliary
+from seatrial.harness.faults.operations import Maintenance
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.output.log_lines import LogLine, read_logs
@@ -55,6 +56,7 @@ class Records:
 
     Attributes:
         witnesses: The nodes that are not meant to get the writes.
+        followed: The advice that the system's description or its client has followed already.
     """
 
     plan: FaultPlan
@@ -62,6 +64,7 @@ class Records:
     counts: Sequence[Count]
     witnesses: Collection[int] = ()
     workloads: Collection[str] = ()
+    followed: Collection[str] = ()
 
     @property
     def faults(self) -> list[Span]:
@@ -94,10 +97,25 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
     )
     witnesses = witnesses_in(summary.not_tested)
     plan = FaultPlan.from_data(trial.plan)
-    records = Records(plan, timeline, counts, witnesses, trial.workloads)
+    followed = _followed_advice(timeline, plan, summary, installed)
+    records = Records(plan, timeline, counts, witnesses, trial.workloads, followed)
     evidence = _further_outage_before(examination.failures, records) or evidence_in(name, records)
     files = used_files(run, trial) if evidence.needs is Needs.MET else []
     return structs.replace(examination, item=evidence, files=files)
+
+
+def _followed_advice(run: Timeline, plan: FaultPlan, summary: RunSummary, installed: str) -> set[str]:
+    statuses = run.evidence.statuses
+    has_operation = any(fault.kind == Maintenance.name for fault in plan.faults)
+    is_followed = {
+        needs.ADD_POSITION: has_states(statuses),
+        needs.ADD_DIGEST: any(sample.digest for sample in statuses),
+        needs.FORCE_SNAPSHOTS: bool(summary.tunables) or has_operation,
+        needs.SHORTEN_LOG: bool(summary.tunables),
+        needs.NAME_LOG_EVENT: bool(installed),
+        needs.NAME_NODES: any(write.response.node is not None for write in run.writes),
+    }
+    return {advice for advice in is_followed if is_followed[advice]}
 
 
 def admissible(counts: Sequence[Count], *, is_weak: bool, has_registers: bool) -> list[Count]:
@@ -145,7 +163,7 @@ def _of_needs(needed: Sequence[Need], records: Records) -> ItemEvidence:
                 return lacking(reason, need.lack and Lack.REPLICA)
         texts = {node: _text_of(need, records.counts, node) for node in nodes}
         if unseen := [node for node, text in texts.items() if text is None]:
-            return lacking(need.describe_absence(_named(unseen)), need.lack)
+            return lacking(need.describe_absence(_named(unseen), records.followed), need.lack)
         shown += _sentences(texts)
     return ItemEvidence(Needs.MET, "; ".join(shown))
 

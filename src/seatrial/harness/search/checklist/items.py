@@ -44,6 +44,7 @@ class ShownItem(msgspec.Struct, frozen=True, kw_only=True):
     had_no_time: bool = False
     has_met_finding: bool = False  # whether its trial ended early at an outage that was already a finding
     replay: str = ""  # of the finding that has failed it, or else of one that it refers to
+    run_directory: str = ""  # of its last trial, which is kept if the item was not tested
     cpu_s: float = 0.0
 
 

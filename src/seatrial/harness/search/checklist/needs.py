@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final
@@ -13,6 +13,10 @@ from seatrial.harness.search.draw.workloads import OPERATIONS
 from seatrial.harness.search.findings.item_evidence import Lack
 
 ADD_POSITION: Final = "add last_applied or digest to the status"
+ADD_DIGEST: Final = "add a digest to the status"
+FORCE_SNAPSHOTS: Final = "declare a tunable or an operation that forces one"
+SHORTEN_LOG: Final = "declare a tunable that shortens the log"
+NAME_LOG_EVENT: Final = "if the nodes log it in other words, set snapshot-installed in log_events"
 NAME_NODES: Final = "a client that chooses its nodes must set served_by before it sends a request"
 
 
@@ -46,11 +50,11 @@ class Need:
     lack: Lack | None = None
     nodes_min: int = 1
     workload: str = ""
-    advice: str = ""
+    advice: Sequence[str] = ()
 
-    def describe_absence(self, nodes: str) -> str:
-        missing = self.missing.format(nodes=nodes)
-        return f"{missing}; {self.advice}" if self.advice else missing
+    def describe_absence(self, nodes: str, followed: Collection[str] = ()) -> str:
+        """Say what is missing, with the advice that the system's description has not `followed` already."""
+        return "; ".join([self.missing.format(nodes=nodes), *(text for text in self.advice if text not in followed)])
 
 
 # These counts do not show that a value was returned. They are evidence only if the workload has no registers, so that
@@ -74,15 +78,17 @@ REPLICATED: Final = Need(
     },
     "the writes were not seen on {nodes}",
     Nodes.REPLICAS,
-    advice=ADD_POSITION,
+    advice=(ADD_POSITION,),
 )
 SERVED: Final = Need(
     {CountKind.WRITES_WITHOUT: "{n} write{s} without {nodes}"},
     "writes stalled without {nodes}",
     Nodes.ABSENT,
     Lack.WRITES,
-    advice="for a slow election, raise failover_time, and if the system needs all its nodes, "
-    + how_to_set("majority_serves", "false"),
+    advice=(
+        "for a slow election, raise failover_time",
+        "if the system needs all its nodes, " + how_to_set("majority_serves", "false"),
+    ),
 )
 # The clients rest while a trial waits for a snapshot, so the writes need not continue.
 LEFT_BEHIND: Final = replace(
@@ -98,7 +104,7 @@ CAUGHT_UP: Final = Need(
     },
     "nothing showed that {nodes} caught up",
     Nodes.ABSENT_REPLICAS,
-    advice=ADD_POSITION,
+    advice=(ADD_POSITION,),
 )
 RESUMED: Final = Need(
     {CountKind.WRITES_AFTER_FAULTS: "{n} write{s} after the last fault"},
@@ -115,7 +121,7 @@ WRITTEN_MEANWHILE: Final = Need(
     {CountKind.WRITES_AT_HIT_NODES: "{n} write{s} sent to {nodes} during the fault"},
     "no write went to {nodes} during the fault; use --workload kv or set",
     Nodes.TARGETS,
-    advice=NAME_NODES,
+    advice=(NAME_NODES,),
 )
 MINORITY_SAFE: Final = Need(
     {CountKind.MINORITIES_SAFE: "{nodes} acknowledged none, or only writes that were read back later"},
@@ -126,14 +132,14 @@ SNAPSHOT_TAKEN: Final = Need(
     {CountKind.SNAPSHOTS_RECEIVED: "", CountKind.SNAPSHOTS: "a snapshot was taken"},
     "no log line or file showed a snapshot",
     lack=Lack.SNAPSHOT,
-    advice="declare a tunable or an operation that forces one, and snapshot-installed in log_events",
+    advice=(FORCE_SNAPSHOTS, NAME_LOG_EVENT),
 )
 SNAPSHOT_SENT: Final = Need(
     {CountKind.SNAPSHOTS_RECEIVED: "{nodes} logged the receipt of a snapshot"},
     "{nodes} did not log the receipt of a snapshot",
     Nodes.ABSENT_REPLICAS,
     Lack.TRANSFER,
-    advice="declare a tunable that shortens the log, or snapshot-installed in log_events",
+    advice=(SHORTEN_LOG, NAME_LOG_EVENT),
 )
 FOLLOWER_AWAY: Final = Need(
     {CountKind.WRITES_MISSED: ""},
@@ -150,7 +156,7 @@ CONTENTS_SEEN: Final = Need(
     },
     "the contents of {nodes} were not seen after the restart",
     Nodes.ABSENT_REPLICAS,
-    advice="add a digest to the status",
+    advice=(ADD_DIGEST,),
 )
 LEFT_IN_DOUBT: Final = Need(
     {CountKind.WRITES_IN_DOUBT: "{n} write{s} got no response, and each key was read later"},
@@ -160,12 +166,12 @@ LEFT_IN_DOUBT: Final = Need(
 LEFT_WITH_TAIL: Final = Need(
     {CountKind.WRITES_AT_HIT_NODES: "{n} write{s} sent to a node that was cut off"},
     "no write went to the leader while it was cut off; use --workload kv or set",
-    advice=NAME_NODES,
+    advice=(NAME_NODES,),
 )
 TWINS_COMPARED: Final = Need(
     {CountKind.TWINS_COMPARED: "{n} object{s} compared with twins"},
     "no object was compared with a twin",
-    advice="that requires a declared change and a declared read that both name {key}",
+    advice=("that requires a declared change and a declared read that both name {key}",),
     workload=OPERATIONS,
 )
 LARGE_VALUE_SEEN: Final = Need(

@@ -25,7 +25,7 @@ from seatrial.harness.output.log_lines import (
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.findings.effects import fatal_kinds, has_deposed_leader, majority_stops
-from seatrial.harness.search.findings.item_evidence import ItemEvidence
+from seatrial.harness.search.findings.item_evidence import ItemEvidence, Needs
 from seatrial.harness.search.findings.stalls import STALLS, Stall, stall_between
 from seatrial.harness.trial.judge.conditions import NODES_TOOK_PART
 from seatrial.harness.trial.judge.departures import ENGINE
@@ -95,7 +95,9 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def is_worth_keeping(examination: Examination) -> bool:
-    return bool(examination.exceptions)
+    """Return whether the logs of a passed run show an error, or may explain why an item lacks evidence."""
+    lacks_evidence = examination.item is not None and examination.item.needs is Needs.UNMET
+    return lacks_evidence or bool(examination.exceptions)
 
 
 def examine(run: RunDirectory, summary: RunSummary) -> Examination:

@@ -62,6 +62,7 @@ def item_heading(item: ShownItem) -> str:
 def item_lines(item: ShownItem, margin: int = 0) -> list[str]:
     indent, detail = " " * (LABEL_WIDTH + 2), printable(" ".join(item.detail.split()))
     lines = textwrap.wrap(detail, terminal_columns() - margin - len(indent), break_on_hyphens=False)
+    lines += [printable(f"logs: {item.run_directory}/nodes")] if item.run_directory else []
     heading = textwrap.wrap(
         printable(item_heading(item)), terminal_columns() - margin, subsequent_indent=indent[2:], break_on_hyphens=False
     )

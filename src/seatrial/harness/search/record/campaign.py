@@ -26,6 +26,7 @@ from seatrial.harness.output.log_lines import template_of
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.checklist.item_runs import ItemRun, why_size_is_unusable
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
+from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.draw.facts import Facts, has_reached_load
 from seatrial.harness.search.findings.effects import like
 from seatrial.harness.search.findings.examination import Examination, doubts_of
@@ -71,6 +72,7 @@ from seatrial.harness.trial.settings.facts import Fact
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, is_unfinished
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
+from seatrial.harness.trial.shrinking.shrink import cut_at_anomalies
 from seatrial.harness.trial.shrinking.verification import Answer, Verification
 from seatrial.history import ROUNDS
 from seatrial.text.wording import plural
@@ -178,6 +180,7 @@ class Campaign:
     _unvouched: list[Attempt] = field(default_factory=list)  # the failures after a call that the engine refused
     _new_outages: dict[Signature, Attempt] = field(default_factory=dict)  # the first run that ended early at each
     _suspecting: dict[str, Ran] = field(default_factory=dict)  # by item: its run that ended early at a new outage
+    _last_of_items: dict[str, Attempt] = field(default_factory=dict)
     _set_aside: list[str] = field(default_factory=list)  # Each names a run that failed only beside other clusters.
     _failures_of_items: list[ItemFailure] = field(default_factory=list)
     has_failed_fast: bool = False
@@ -370,7 +373,10 @@ class Campaign:
                 self._suspecting[ran.purpose.name] = ran
 
     def _add_to_item(self, name: str, ran: Ran, cpu_s: float) -> None:
-        self._suspecting.pop(name, None)
+        if (suspecting := self._suspecting.pop(name, None)) and _was_only_slow(suspecting, ran):
+            for outage in suspecting.examination.unproven_outages:
+                self._new_outages.pop(outage.problem.signature, None)
+        self._last_of_items[name] = _attempt_in(ran)
         of_item = ItemRun.of(ran.summary, ran.examination, ran.trial.nodes)
         self.checklist.add(name, of_item, cpu_s)
         self.facts.add_failover(of_item.evidence.failover_s)
@@ -499,7 +505,14 @@ class Campaign:
         keepers: list[Finding | Group] = [*self.findings, *set_aside, *self._doubts.values(), *self.exceptions.values()]
         failed_starts = map(_attempt_in, self._failed_starts.values())
         unconfirmed = [*self._unconfirmed, *self._unproven_outages.values()]
-        return [*(keeper.example for keeper in keepers), *unconfirmed, *failed_starts]
+        return [*(keeper.example for keeper in keepers), *unconfirmed, *failed_starts, *self._untested.values()]
+
+    @property
+    def _untested(self) -> dict[str, Attempt]:
+        """The last run of each item that lacks evidence. Its logs may show why."""
+        results = {name: self.checklist.result_of(name) for name in self._last_of_items}
+        untested = (name for name, result in results.items() if result.state is ItemState.NOT_TESTED)
+        return {name: self._last_of_items[name] for name in untested if not results[name].has_met_finding}
 
     @property
     def _unconfirmed(self) -> list[Attempt]:
@@ -648,7 +661,9 @@ class Campaign:
                 finding.failure, self.routine, is_minimal=finding.is_minimal, has_lost=finding.has_lost
             )
             reproduction = (finding.reproduction or Reproduction()).including(finding.example.summary)
-            entry = StoredFinding.of(finding.title, cause, finding.example.trial, base, reproduction)
+            # A rate holds only for the script that was measured.
+            script = finding.example.trial if reproduction.runs else cut_at_anomalies(finding.example)
+            entry = StoredFinding.of(finding.title, cause, script, base, reproduction)
             also = dict.fromkeys(other.signature for other in others if other.signature != finding.signature)
             entries.append(structs.replace(entry, also=tuple(also)))
         return entries
@@ -666,7 +681,9 @@ class Campaign:
         )
 
     def shown_checklist(self) -> list[ShownItem]:
-        return self.checklist.shown(self._descriptions.replays_by_item())
+        directories = {name: run.summary.run_directory for name, run in self._untested.items()}
+        items = self.checklist.shown(self._descriptions.replays_by_item())
+        return [structs.replace(item, run_directory=directories.get(item.name, "")) for item in items]
 
     def to_data(self, problem: str = "") -> dict[str, Any]:
         return self.result(problem).to_data()
@@ -710,6 +727,13 @@ class Campaign:
             untried_faults=[kind for kind in self.kinds if kind not in self.totals.injected],
             faults={kind: self.totals.effective[kind] for kind in self.kinds},
         )
+
+
+def _was_only_slow(suspecting: Ran, repeated: Ran) -> bool:
+    """Return whether a run with the full wait has recovered from an outage like the one that ended another run."""
+    outage_s = repeated.summary.reached.longest_write_outage_s or 0
+    has_recovered = not (repeated.examination.failures or repeated.examination.unproven_outages)
+    return has_recovered and outage_s >= (suspecting.trial.outage_wait_s or 0)
 
 
 def _unexplained_doubts(run: Ran) -> list[Doubt]:
