@@ -1,6 +1,7 @@
 """Generates a project for Maven and Gradle with one module for each test framework, and without a race."""
 
 import random
+import re
 from xml.etree import ElementTree
 
 LIBRARIES = {
@@ -48,10 +49,11 @@ GRADLE_FRAMEWORKS = {
 }
 POM = """<project><modelVersion>4.0.0</modelVersion>
 <groupId>example</groupId><artifactId>{name}</artifactId><version>1</version>
-<properties><maven.compiler.source>17</maven.compiler.source><maven.compiler.target>17</maven.compiler.target>
+<properties><surefire>3.5.4</surefire>
+<maven.compiler.source>17</maven.compiler.source><maven.compiler.target>17</maven.compiler.target>
 <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding></properties>{content}</project>"""
 SUREFIRE = """<dependencies>{dependencies}</dependencies><build><plugins><plugin>
-<artifactId>maven-surefire-plugin</artifactId><version>3.5.4</version><configuration>
+<artifactId>maven-surefire-plugin</artifactId><version>${{surefire}}</version><configuration>
 <argLine>-Dargument=true -XX:TieredStopAtLevel=1</argLine><excludedGroups>{excluded}</excludedGroups>
 <systemPropertyVariables><colour>a b</colour><db.password>hunter22</db.password></systemPropertyVariables>
 <environmentVariables><LAMP>on</LAMP></environmentVariables></configuration></plugin></plugins></build>"""
@@ -109,6 +111,6 @@ def reported_states(root):
         for case in ElementTree.parse(report).iter("testcase"):
             tags = {child.tag for child in case}
             state = "failed" if tags & {"failure", "error"} else "skipped" if "skipped" in tags else "passed"
-            name = f"{case.get('classname')}#{case.get('name').partition('(')[0].partition('[')[0].strip()}"
+            name = case.get("classname") + "#" + re.match(r"\w+", case.get("name"))[0]
             states[name] = min(state, states.get(name, state))  # The alphabet has their order of precedence.
     return states

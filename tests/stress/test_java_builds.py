@@ -66,16 +66,19 @@ def states_of(case):
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("seed", "command"),
     [
         (1, MAVEN),
         (2, [*MAVEN, "-Dtest=First*#check0+check1,SecondTest,!SecondTest#check5"]),
+        (5, [*MAVEN, "-Dsurefire=3.6.1", "-DreuseForks=false"]),
+        (6, [*MAVEN, "-Dsurefire=2.22.2", "-pl", "jupiter,vintage"]),
+        (7, [*MAVEN, "-Dsurefire=2.12.4", "-pl", "vintage,testng", "-Dtest=FirstTest#check*"]),
         (3, GRADLE),
         (4, [*GRADLE, "--tests", "FirstTest.check0", "--tests", "*.FirstTest.*1", "--tests", "*.SecondTest"]),
     ],
-    ids=["maven", "maven-selected", "gradle", "gradle-selected"],
+    ids=["maven", "maven-selected", "surefire-3.6", "surefire-2.22", "surefire-2.12", "gradle", "gradle-selected"],
 )
 def test_the_tests_and_outcomes_are_those_of_the_build_tool(project, seed, command):
     needs(command[0])
@@ -86,7 +89,7 @@ def test_the_tests_and_outcomes_are_those_of_the_build_tool(project, seed, comma
     assert sorted(case.name for case in suite.cases) == sorted(expected)
     together = {test: state for program in suite.programs for test, state in states_of(program.whole).items()}
     assert together == expected
-    for case in suite.cases[seed::4]:
+    for case in suite.cases[seed % 2 :: 4]:
         assert states_of(case) == {case.name: expected[case.name]}
         assert "hunter22" not in " ".join(case.invocation.arguments)
         assert "hunter22" in case.invocation.environment.values()

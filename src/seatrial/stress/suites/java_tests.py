@@ -25,6 +25,8 @@ PROPERTY: Final = re.compile(r"(?:-D|property=)([^=]+)=(.*)", re.DOTALL)
 PROPERTY_VARIABLE: Final = "SEATRIAL_PROPERTY_"
 # A test's JVM is too short-lived for the second compiler. The project's own arguments come later, and prevail.
 QUICK_START: Final = ("-XX:TieredStopAtLevel=1", "-XX:-UsePerfData")
+# JaCoCo makes a schedule several times as costly, and its file would be discarded.
+COVERAGE_AGENT: Final = re.compile(r"-javaagent:[^=]*jacoco[^=/]*\.jar")
 
 
 def programs_of(jvms: Sequence[Invocation]) -> list[Case]:
@@ -46,6 +48,7 @@ def _whole(jvm: Invocation) -> Case:
         return replace(case, obstacle=Doubt(Cause.CANNOT_START, (reason,)))
     main = jvm.arguments.index(MAIN)
     java, *options, class_path = jvm.arguments[:main]
+    options = [option for option in options if not COVERAGE_AGENT.match(option)]
     libraries = [library for word in (*options, class_path) for library in FRAMEWORK_LIBRARY.findall(word)]
     launcher = jar_of([*COMMON_CLASSES, *frameworks], Path(java).with_name("javac"), libraries=libraries)
     arguments = (java, *QUICK_START, *options, f"{class_path}{os.pathsep}{launcher}", *jvm.arguments[main:])

@@ -93,6 +93,7 @@ public final class SurefireCapture {
         }
         settings.add("group=" + group);
         for (String framework : frameworks(fork)) settings.add("framework=" + framework);
+        if (fork.containsKey("testng.version")) settings.add("excluded-engine=testng");
         for (String name : classes) settings.add("class=" + name);
         for (String file : numbered(fork, "testSuiteXmlFiles")) settings.add("suite=" + file);
         if (Boolean.parseBoolean(fork.getProperty("enableAssertions"))) settings.add("assertions=true");
@@ -107,10 +108,14 @@ public final class SurefireCapture {
         return settings;
     }
 
-    /** Surefire's provider for TestNG also runs the tests of JUnit 4. */
+    /** Surefire's provider for TestNG also runs JUnit 4. From version 3.6, that of the JUnit Platform runs TestNG. */
     private static List<String> frameworks(Properties fork) {
         String provider = fork.getProperty("providerConfiguration");
-        if (provider.endsWith("JUnitPlatformProvider")) return Arrays.asList("JunitPlatform");
+        if (provider.endsWith("JUnitPlatformProvider")) {
+            if (!fork.containsKey("testng.version")) return Arrays.asList("JunitPlatform");
+            boolean hasJunit = classPath(fork).matches(".*/junit-(jupiter|vintage)-engine.*");
+            return hasJunit ? Arrays.asList("TestNg", "JunitPlatform") : Arrays.asList("TestNg");
+        }
         if (provider.matches(".*\\.JUnit(4|Core)Provider")) return Arrays.asList("Junit4");
         if (!provider.endsWith("TestNGProvider")) return Arrays.asList(provider);
         boolean runsJunit = classPath(fork).contains("/junit/junit/4")
