@@ -44,8 +44,8 @@ print(selected, os.read(file, 3), 0 < time.monotonic() - began < 1, os.get_inher
     [
         ("import _thread; _thread.start_new_thread(time.sleep, (9,))", "", "a thread"),
         ("ends = os.pipe()", "os.write(ends[1], b'x'); os.read(ends[0], 1)", "a pipe"),
-        ("os.mkdir('made')", "os.rmdir('made')", "files have been changed"),
-        ("os.remove('old')", "assert not os.path.exists('old')", "files have been changed"),
+        ("os.mkdir('made')", "os.rmdir('made')", "changed files"),
+        ("os.remove('old')", "assert not os.path.exists('old')", "changed files"),
         ("import signal; signal.alarm(9)", "assert signal.alarm(0)", "a timer"),
         ("import mmap; memory = mmap.mmap(-1, 1)", "assert not memory[0]; memory[0] = 1", "shared memory"),
     ],

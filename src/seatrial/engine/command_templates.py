@@ -58,10 +58,13 @@ class CommandTemplates:
         return replace(execution, waited_s=waited_s), template.output + output
 
     def _template_for(self, start: Start, must_stop: Callable[[], bool]) -> Template:
-        """The mounts of two runs may differ in the directories that a test writes to, which a template never does."""
+        """Runs differ in the files that they may write. That matters only to a template whose write was denied."""
         settings = start.settings
         key = (tuple(start.command), tuple(settings.environment.items()), settings.directory, settings.date_ns)
         with self._lock:
+            known = self._templates.get(key)
+            if known and _was_denied(known) and not settings.stand_ins <= known.start.settings.stand_ins:
+                stop_engine(self._templates.pop(key).process)
             if key not in self._templates:
                 self._templates[key] = Template(start, must_stop)
             return self._templates[key]
@@ -89,10 +92,14 @@ def _settings_of_template(run: Settings) -> Settings:
     )
 
 
+def _was_denied(template: Template) -> bool:
+    return bool(denials_of(template.execution.denied).unwritable)
+
+
 def _obstacle_in(template: Template) -> str:
-    if not template.is_parked:
-        return template.execution.failure or "the command has not asked for its selection"
-    return "files cannot be written" if denials_of(template.execution.denied).unwritable else ""
+    if _was_denied(template):
+        return "the sandbox has denied a write"
+    return "" if template.is_parked else template.execution.failure or "the runner has ended"
 
 
 def _add_start(execution: Execution, template: Template) -> None:

@@ -297,7 +297,7 @@ def _notes_on_languages(tracks: Sequence[Track]) -> Iterator[str]:
 
 def _notes_on_starts(programs: Sequence[ProgramTracks]) -> Iterator[str]:
     for reason in sorted({track.without_template for program in programs for track in program.tracks} - {""}):
-        yield f"each schedule had to import its test again, because after the imports {reason}"
+        yield f"the collected tests could not be reused, so each schedule was slower: {reason}"
 
 
 def _notes_on_subtests(failures: Sequence[tuple[Inquiry, JudgedFailure]]) -> Iterator[str]:

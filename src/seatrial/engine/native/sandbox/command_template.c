@@ -93,12 +93,13 @@ static bool has_changed_files(void) {
 
 /* End the run, unless a copy of the command can go on as the command itself would. */
 void prepare_command_template(Thread *t) {
-    if (threads->next) fail("a thread or a process is running");
-    if (next_timer != NEVER) fail("a timer is running");
-    if (!each_descriptor(t, can_be_reopened)) fail("a socket, a pipe or a writable file is open");
-    if (shares_memory(t)) fail("shared memory is mapped");
-    if (has_changed_files()) fail("files have been changed");
-    if (memcmp(&t->process->limits, &first_limits, sizeof first_limits)) fail("a resource limit has been changed");
+    if (threads->next) fail("the imports have left a thread or a process running");
+    if (next_timer != NEVER) fail("the imports have left a timer running");
+    if (!each_descriptor(t, can_be_reopened)) fail("the imports have left a socket, a pipe or a writable file open");
+    if (shares_memory(t)) fail("the imports have mapped shared memory");
+    if (has_changed_files()) fail("the imports have changed files");
+    if (memcmp(&t->process->limits, &first_limits, sizeof first_limits))
+        fail("the imports have changed a resource limit");
     if (!announces_lines(t->process)) fail("the interpreter cannot announce its lines");
     remove_breakpoints(t);
 }
