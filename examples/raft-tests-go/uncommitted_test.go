@@ -18,8 +18,16 @@ func strand(t *testing.T, c *seatrial.Cluster, running []seatrial.Node, first, l
 	t.Helper()
 	node := leader(c)
 	c.Kill(slices.DeleteFunc(running, func(other seatrial.Node) bool { return other == node })...)
+	outcomes := make(chan error, last-first+1)
+	for n := first; n <= last; n++ { // They are sent at once, because the leader may soon step down.
+		go func(n int) {
+			outcomes <- c.TryPut(context.Background(), key(n), strconv.Itoa(n), seatrial.Via(node), seatrial.Once(), briefly)
+		}(n)
+	}
 	for n := first; n <= last; n++ {
-		expectNoWrite(t, c, n, seatrial.Via(node), seatrial.Once(), briefly)
+		if <-outcomes == nil {
+			t.Fatal("a write was acknowledged although only the leader was running")
+		}
 	}
 	c.Kill(node)
 	return node

@@ -14,9 +14,12 @@ const BRIEFLY: Duration = Duration::from_millis(300);
 fn strand(store: &Store, running: &[Node], items: RangeInclusive<u32>) -> Result<Node> {
     let leader = store.find_leader()?;
     store.kill(running.iter().filter(|&&node| node != leader))?;
-    for item in items {
-        store.expect_no_write(&store.via(leader).once().within(BRIEFLY), item);
-    }
+    // They are sent at once, because the leader may soon step down.
+    thread::scope(|scope| {
+        for item in items {
+            scope.spawn(move || store.expect_no_write(&store.via(leader).once().within(BRIEFLY), item));
+        }
+    });
     store.kill(leader)?;
     Ok(leader)
 }
