@@ -19,7 +19,7 @@ BEFORE = {"target": "all", "at_us": 0, "duration_us": 10**7 - 1000}
 ROUNDS = {"rounds": [{"shape": "split", "stranded": 2}]} | RESET
 SCRIPT = [{"on": "clock", "wait_ms": [500, 500], "kind": "isolate", "aim": "leader", "duration_ms": 3000}]
 STORM = {"script": [step | {"settings": RESET} for step in SCRIPT], "load": 0.1}
-TRANSFER = {"kind": "transfer-leadership", "target": "all", "at_us": 10**7 + 1000, "duration_us": 1}
+TRANSFER = {"kind": "transfer-leadership", "target": "all", "at_us": 1000, "duration_us": 1}
 ABSENCE = {"kind": "isolate", "target": "follower", "settings": RESET, "until": {"writes": 70, "delay_us": 400_000}}
 FULL_DISK = {"kind": "disk-full", "target": "same", "at_us": 10**7, "duration_us": 500_000, "over_budget": True}
 PLANS = {
@@ -29,8 +29,7 @@ PLANS = {
         "reads-during-transfer",
         "majority-stalls",
         [
-            BEFORE | {"kind": "latency", "duration_us": 1000, "at_us": 10**7 - 2000, "load": "steady"},
-            ENDING | {"kind": "isolate", "target": "follower"},
+            ENDING | {"kind": "isolate", "target": "follower", "at_us": 0, "settings": RESET},
             TRANSFER | {"settings": {"to_stopped": True}},
         ],
     ),
@@ -52,9 +51,11 @@ def test_a_mistake_that_a_full_heal_or_more_writes_would_hide(engine, result_of,
     episode = {"ordered": True, "episode": 0, "purpose": "test"}
     (tmp_path / "plan.toml").write_text(tomli_w.dumps({"plan": [fault | episode for fault in plan]}))
     store = ("--system", "raftkv.toml", "--option", f"mistake={'none' if is_sound else mistake}")
-    store += ("--option", "snapshot_every=50", "--env", "exact", "--no-bundle", "--convergence-timeout", "6s")
+    store += ("--option", "snapshot_every=50", "--env", "exact", "--no-bundle")
+    store += ("--convergence-timeout", "6s" if anomaly == "majority-stalls" else "30s")
     trial = ("--plan", "plan.toml", "--duration", "1s", "--load-shape", "bursts", "--rate", 10, "--seed", 1)
     run = RunSummary.of(result_of("run", *store, *trial, "--workload", "kv"))
+    assert run.validity == ("VALID" if is_sound else "INVALID"), run.reason
     assert {problem.signature.anomaly for problem in run.problems} == (set() if is_sound else {anomaly})
     if not is_sound and anomaly == "majority-stalls":
         lines = [line.text for line in run.leading_story.lines_of_steps()]

@@ -319,7 +319,7 @@ class _Nemesis:
         """Wait for the turn of a fault of an ending, and return why it must be skipped, or ""."""
         ending = self._endings[number]
         await ending.await_turn(number)
-        if not self._observer.has_written_since(1):
+        if not self._observer.can_write():
             return "no write had been acknowledged before it"
         if ending.earlier:
             kinds = [kind for fault in (*ending.earlier.values(), ending.planned) for kind in fault.kinds]

@@ -31,6 +31,10 @@ class Observer:
         """Return false if the node is known to have served no requests recently."""
         return True
 
+    def can_write(self) -> bool:
+        """Return false if the cluster has never acknowledged a write, so that a wait for one would show nothing."""
+        return True
+
     def has_written_since(self, time_ns: int) -> bool:
         """Return false if it is known that no write has been acknowledged since this time."""
         return True

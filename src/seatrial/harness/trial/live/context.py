@@ -154,12 +154,13 @@ class RunContext:
         """Return a phrase that can end a sentence about the healed cluster, with a space before it, or else ""."""
         return "" if self.last_fault() == NO_FAULT else f" after {self.last_fault()}"
 
+    def has_ever_written(self) -> bool:
+        has_writers = any(workload.registers.writers for workload in auditable(self.workloads))
+        return has_writers or self.collected.activity.has_written
+
     def note_outage(self, outage: str) -> None:
         """Record that the healed cluster refuses writes, unless it has never accepted any. The first outage is kept."""
-        if self.collected.outage:
-            return
-        has_written = any(workload.registers.writers for workload in auditable(self.workloads))
-        if has_written or self.collected.activity.has_written:
+        if not self.collected.outage and self.has_ever_written():
             self.collected.note_outage(outage)
             self._record_stacks()
 

@@ -176,6 +176,9 @@ class LiveRun(Observer):
     def is_serving(self, node: int) -> bool:
         return self.collected.activity.is_serving(node, self.collected.recorder.now_ns())
 
+    def can_write(self) -> bool:
+        return self.run.has_ever_written()
+
     def has_written_since(self, time_ns: int) -> bool:
         return self.collected.activity.written_ns >= time_ns
 
@@ -246,7 +249,7 @@ class LiveRun(Observer):
         if first.load is not Load.ANY and first.target is Target.ALL:
             await self._track_writes(first)
         await asyncio.sleep(max(0, self._warm_at - self._now()))
-        if any(part.access == "write" for part in self.collected.recovery.parts):
+        if first.ending or any(part.access == "write" for part in self.collected.recovery.parts):
             await self.collected.activity.next_write(SILENT_S)
         if self._stops_load:
             await self._follow(first.load)
