@@ -127,7 +127,10 @@ def _relapse(node: int, back_us: int, scope: Scope, rng: Rng) -> PlannedFault:
 
 
 def _faults_of_one_node(scope: Scope) -> list[list[str]]:
-    """Return the requested faults that can hit one node, in equally likely groups: outages, I/O errors and the rest."""
+    """Return the requested faults that can hit one node, in equally likely groups: outages, I/O errors and the rest.
+
+    The errors occur twice, because no other episode lets them meet a recovery.
+    """
 
     def suits(choice: Choice) -> bool:
         fault = by_name(choice.kind)
@@ -140,7 +143,7 @@ def _faults_of_one_node(scope: Scope) -> list[list[str]]:
     outages = [kind for kind in kinds if Trait.OUTAGE in by_name(kind).traits]
     errors = [kind for kind in kinds if causes_io_errors(by_name(kind))]
     others = [kind for kind in kinds if kind not in (*outages, *errors)]
-    return [group for group in (outages, errors, others) if group]
+    return [group for group in (outages, errors, errors, others) if group]
 
 
 def _outages(scope: Scope) -> list[str]:

@@ -38,7 +38,7 @@ from seatrial.harness.faults.triggers import Trigger
 PURPOSE: Final = "minority"
 SHARE: Final = 0.5  # of the episodes
 WRITES: Final = 3
-MID_ELECTION_CHANCE: Final = 0.5  # Terms, votes and logs disagree most during an election.
+MID_ELECTION_CHANCE: Final = 0.6  # Terms, votes and logs disagree most during an election.
 ELECTION_SYNCS: Final = (1, 2, 2, 3)  # A node syncs a term, then a vote, and then the first entry of the new leader.
 STRANDED_WRITES: Final = (1, 4)
 LEADER_CHANCE: Final = 0.6

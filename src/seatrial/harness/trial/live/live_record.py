@@ -18,7 +18,7 @@ from seatrial.harness.trial.judge.sanitizers import with_sanitizers
 
 
 def majority_record(driver: Driver, evidence: Evidence, timeout_s: float, holds_s: float = 0) -> MajorityRecord | None:
-    """Return the record for a run that planned no wait for a majority, or None if no outage lasted long enough to judge.
+    """Return the record for a run that planned no wait for a majority, or None if no outage was long enough to judge.
 
     Args:
         timeout_s: The time that a healed cluster gets to recover.
