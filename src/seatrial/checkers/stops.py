@@ -31,6 +31,7 @@ class StopKind(StrEnum):
     UNSPECIFIED = "unspecified"  # The stored record has only the text.
 
 
+KEEP_GOING: Final = "use --keep-going to continue"
 # After these, the history may lack the final reads, or the wait that must precede them.
 WITHOUT_END: Final = (StopKind.CHECK_CUT_SHORT, StopKind.OUTAGE_CUT_SHORT)
 

@@ -72,7 +72,7 @@ class VerifyProgress:
         return lambda: self._clock.now_us() < end_us
 
     def begin_again(self) -> None:
-        """Estimate the time anew, because the runs that follow have another script."""
+        """Estimate the time again, because the runs that follow have another script."""
         now_s = self._clock.now_us() / 1e6
         self._earlier_s = now_s - self._began_s
         self._budget_s -= self._earlier_s

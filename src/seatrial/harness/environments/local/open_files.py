@@ -56,7 +56,7 @@ class OutOfReach(NamedTuple):
 
     @property
     def data_files(self) -> list[str]:
-        """Those that may hold data."""
+        """The files that may hold data."""
         return [path for path in self.files if not HOLDS_NO_DATA.search(path)]
 
 

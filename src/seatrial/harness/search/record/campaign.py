@@ -17,24 +17,24 @@ from typing import Any, Final
 from msgspec import structs
 
 from seatrial.checkers.counts import CountKind
-from seatrial.checkers.problems import UNDECLARED_HABIT, Doubt, Omission, OmissionKind, Signature
+from seatrial.checkers.problems import UNDECLARED_HABIT, Doubt, Omission, OmissionKind
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.log_lines import template_of
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.search.checklist.item_runs import ItemRun, why_size_is_unusable
+from seatrial.harness.search.checklist.item_runs import why_size_is_unusable
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
-from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.draw.facts import Facts, has_reached_load
 from seatrial.harness.search.findings.effects import like
 from seatrial.harness.search.findings.examination import Examination, doubts_of
 from seatrial.harness.search.findings.finding_set import Finding, FindingSet, Tunable, tunables_of
-from seatrial.harness.search.findings.identity import Cause
 from seatrial.harness.search.findings.item_evidence import Lack
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.search.record.directory import remove_run
+from seatrial.harness.search.record.groups import Group
+from seatrial.harness.search.record.item_ledger import ItemLedger
 from seatrial.harness.search.record.journal import (
     Began,
     ChecklistResumed,
@@ -48,9 +48,9 @@ from seatrial.harness.search.record.journal import (
     Spent,
     Studied,
 )
-from seatrial.harness.search.record.result import SearchResult, ShownGroup, Verified
+from seatrial.harness.search.record.result import SearchResult, Verified
 from seatrial.harness.search.record.rounds_tally import RoundsTally
-from seatrial.harness.search.record.shown_findings import FindingDescriptions, ItemFailure
+from seatrial.harness.search.record.shown_findings import FindingDescriptions
 from seatrial.harness.search.record.totals import Totals
 from seatrial.harness.search.work.purposes import (
     Comparison,
@@ -95,28 +95,6 @@ WITHIN_BLOCKS: Final = (
     "races between adjacent instructions, because threads switch only between basic blocks "
     "(a build with -fsanitize=thread or Go's -race shows them)"
 )
-
-
-@dataclass(slots=True, kw_only=True)
-class Group:
-    """The trials that had one doubt or one logged error, and the shortest of them."""
-
-    name: str
-    message: str
-    example: Attempt
-    first_cpu_s: float  # the CPU time of the search until the end of the first
-    seeds: set[int] = field(default_factory=set)
-
-    def shown(self) -> ShownGroup:
-        return ShownGroup(
-            anomaly=self.name,
-            message=self.message,
-            seeds=sorted(self.seeds),
-            first_cpu_s=round(self.first_cpu_s, 1),
-            faults=self.example.faults,
-            run_directory=str(self.example.directory),
-            replay=self.example.summary.replay,
-        )
 
 
 def examination_of(run: Finished) -> Examination:
@@ -178,14 +156,14 @@ class Campaign:
     _refusals: Counter[str] = field(default_factory=Counter)  # the objects that have refused each recorded step
     _attendance: Attendance = field(default_factory=Attendance)  # in the trials of the usual size
     _unvouched: list[Attempt] = field(default_factory=list)  # the failures after a call that the engine refused
-    _new_outages: dict[Signature, Attempt] = field(default_factory=dict)  # the first run that ended early at each
-    _suspecting: dict[str, Ran] = field(default_factory=dict)  # by item: its run that ended early at a new outage
-    _last_of_items: dict[str, Attempt] = field(default_factory=dict)
     _set_aside: list[str] = field(default_factory=list)  # Each names a run that failed only beside other clusters.
-    _failures_of_items: list[ItemFailure] = field(default_factory=list)
+    _items: ItemLedger = field(init=False)
     has_failed_fast: bool = False
     moved: Moved | None = None
     directories: set[Path] = field(default_factory=set)
+
+    def __post_init__(self) -> None:
+        self._items = ItemLedger(self.checklist, self.facts)
 
     @classmethod
     def of(cls, began: Began, totals: Totals | None = None) -> Campaign:
@@ -330,12 +308,12 @@ class Campaign:
             if ran.summary.was_checked and why_unsuited(ran.summary):
                 self._unvouched = [*self._unconfirmed, example]
         if ran.replaced_by is Control.WITH_FULL_WAIT:
-            self._note_new_outages(ran)
+            self._items.note_new_outages(ran, example, self.findings)
         has_failed_item = bool(failures and ran.examination.item)
         if isinstance(ran.purpose, Item) and may_be_unusable and not ran.is_attempt:
             self.checklist.exclude({ran.purpose.name: why_size_is_unusable(ran.summary, ran.trial.nodes)})
         elif isinstance(ran.purpose, Item) and (has_failed_item or not ran.is_attempt):
-            self._add_to_item(ran.purpose.name, ran, ran.cpu_s)
+            self._items.add(ran.purpose.name, ran, example, ran.cpu_s)
         if not example.faults:
             self.checklist.add_faultless(failure.problem.signature for failure in failures)
         if ran.is_attempt:
@@ -359,43 +337,8 @@ class Campaign:
             self._note_doubts(example, ran, may_be_unusable=may_be_unusable)
             self._count_known_outages(ran)
         self._add_failures(ran)
-        self._add_confirmed_suspicions()
+        self._items.add_confirmed_suspicions(self.findings)
         self._count_failed_starts([nodes for nodes in self._failed_starts if self.facts.checked[nodes]])
-
-    def _note_new_outages(self, ran: Ran) -> None:
-        """Keep a run that ended early at a new outage, because the run with the full wait may take another course."""
-        for outage in ran.examination.unproven_outages:
-            if self.findings.known_outage_like(outage, ran.trial.nodes) is None:
-                self._new_outages.setdefault(outage.problem.signature, _attempt_in(ran))
-        if isinstance(ran.purpose, Item) and not ran.examination.failures:  # With failures, it is a run of the item.
-            self.checklist.cpu_s[ran.purpose.name] += ran.cpu_s
-            if ran.examination.unproven_outages:
-                self._suspecting[ran.purpose.name] = ran
-
-    def _add_to_item(self, name: str, ran: Ran, cpu_s: float) -> None:
-        if (suspecting := self._suspecting.pop(name, None)) and _was_only_slow(suspecting, ran):
-            for outage in suspecting.examination.unproven_outages:
-                self._new_outages.pop(outage.problem.signature, None)
-        self._last_of_items[name] = _attempt_in(ran)
-        of_item = ItemRun.of(ran.summary, ran.examination, ran.trial.nodes)
-        self.checklist.add(name, of_item, cpu_s)
-        self.facts.add_failover(of_item.evidence.failover_s)
-        failures = ran.examination.failures
-        for failure in (*failures, *ran.examination.unproven_outages):
-            cause = Cause.of(failure, ran.trial.nodes)
-            self._failures_of_items.append(ItemFailure(name, ran.trial, cause, failure in failures))
-
-    def _add_confirmed_suspicions(self) -> None:
-        """Count each run of an item whose outage another run has since made a finding."""
-        for name, ran in list(self._suspecting.items()):
-            if all(self.findings.known_outage_like(one, ran.trial.nodes) for one in ran.examination.unproven_outages):
-                self._add_to_item(name, ran, 0)
-
-    @property
-    def _unproven_outages(self) -> dict[Signature, Attempt]:
-        """The outages that no run with the full wait has shown."""
-        proven = {finding.signature for finding in self.findings}
-        return {signature: run for signature, run in self._new_outages.items() if signature not in proven}
 
     def _count_known_outages(self, ran: Ran) -> None:
         """A trial that has met a finding counts for it, so that later trials avoid the cause of a frequent one."""
@@ -433,7 +376,7 @@ class Campaign:
             self.edition_warnings.setdefault(habit if anomaly == UNDECLARED_HABIT else anomaly, warning.describe())
         for error in examination.exceptions:
             group = self._group(error.name, f"{error.text} ({error.place})", example)
-            _add_to(self.exceptions.setdefault(template_of(error.text), group), group)
+            self.exceptions.setdefault(template_of(error.text), group).add(group)
 
     def _count_outcome(self, run: Ran) -> None:
         """Count a trial as passed, or as cut short by a problem."""
@@ -456,7 +399,7 @@ class Campaign:
         reason = "; ".join(doubt.text for doubt in unexplained)
         key = run.trial.nodes if may_be_unusable else None, frozenset(map(_identity_of, unexplained))
         group = self._group("unknown", reason, example)
-        _add_to(self._doubts.setdefault(key, group), group)
+        self._doubts.setdefault(key, group).add(group)
 
     @property
     def doubts(self) -> list[Group]:
@@ -504,15 +447,8 @@ class Campaign:
         set_aside = (run for finding in self.findings for run in finding.set_aside)
         keepers: list[Finding | Group] = [*self.findings, *set_aside, *self._doubts.values(), *self.exceptions.values()]
         failed_starts = map(_attempt_in, self._failed_starts.values())
-        unconfirmed = [*self._unconfirmed, *self._unproven_outages.values()]
-        return [*(keeper.example for keeper in keepers), *unconfirmed, *failed_starts, *self._untested.values()]
-
-    @property
-    def _untested(self) -> dict[str, Attempt]:
-        """The last run of each item that lacks evidence. Its logs may show why."""
-        results = {name: self.checklist.result_of(name) for name in self._last_of_items}
-        untested = (name for name, result in results.items() if result.state is ItemState.NOT_TESTED)
-        return {name: self._last_of_items[name] for name in untested if not results[name].has_met_finding}
+        unconfirmed = [*self._unconfirmed, *self._items.unproven_outages(self.findings).values()]
+        return [*(keeper.example for keeper in keepers), *unconfirmed, *failed_starts, *self._items.untested().values()]
 
     @property
     def _unconfirmed(self) -> list[Attempt]:
@@ -648,7 +584,7 @@ class Campaign:
         yield from self._set_aside
         for run in self._unconfirmed:
             yield f"a failure that only the engine showed, which may still be a rare bug: {run.summary.replay}"
-        for signature, run in self._unproven_outages.items():
+        for signature, run in self._items.unproven_outages(self.findings).items():
             yield f"{signature.describe()} after a short wait, which may be a rare bug: {run.summary.replay}"
         if self.effective[Preempt.name] and self.totals.coverage.programs:
             yield WITHIN_BLOCKS
@@ -677,11 +613,11 @@ class Campaign:
         unseen = self._retries_of_unseen()
         entry_titles = {signature: retry.entry.title for retry in unseen for signature in retry.new_signatures}
         return FindingDescriptions(
-            self.findings, self.routine, self._failures_of_items, entry_titles, self.facts.crashes_at_deletion
+            self.findings, self.routine, self._items.failures, entry_titles, self.facts.crashes_at_deletion
         )
 
     def shown_checklist(self) -> list[ShownItem]:
-        directories = {name: run.summary.run_directory for name, run in self._untested.items()}
+        directories = {name: run.summary.run_directory for name, run in self._items.untested().items()}
         items = self.checklist.shown(self._descriptions.replays_by_item())
         return [structs.replace(item, run_directory=directories.get(item.name, "")) for item in items]
 
@@ -729,13 +665,6 @@ class Campaign:
         )
 
 
-def _was_only_slow(suspecting: Ran, repeated: Ran) -> bool:
-    """Return whether a run with the full wait has recovered from an outage like the one that ended another run."""
-    outage_s = repeated.summary.reached.longest_write_outage_s or 0
-    has_recovered = not (repeated.examination.failures or repeated.examination.unproven_outages)
-    return has_recovered and outage_s >= (suspecting.trial.outage_wait_s or 0)
-
-
 def _unexplained_doubts(run: Ran) -> list[Doubt]:
     """Return the doubts that follow from none of the run's failures, and from no documented behavior."""
     failed = {one.problem.signature for one in (*run.examination.failures, *run.examination.unproven_outages)}
@@ -747,10 +676,3 @@ def _identity_of(doubt: Doubt) -> Hashable:
     """Return the key that groups a doubt. Unless its subject names a cause, that is its text without numbers."""
     names_cause = doubt.subject not in ("", TIME_LIMIT)
     return doubt.identity if names_cause else (doubt.kind, re.sub(r"\d+", "", doubt.text))
-
-
-def _add_to(group: Group, of_one_run: Group) -> None:
-    """Add a run to its group. The run with the fewest faults is the group's example."""
-    group.seeds |= of_one_run.seeds
-    if of_one_run.example.faults < group.example.faults:
-        group.message, group.example = of_one_run.message, of_one_run.example

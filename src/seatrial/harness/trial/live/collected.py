@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from seatrial.checkers.majority import MajorityRecord
 from seatrial.checkers.operations import OperationsRecord
 from seatrial.checkers.recovery_audit import AuditRecord
-from seatrial.checkers.stops import Stop, StopKind
+from seatrial.checkers.stops import KEEP_GOING, Stop, StopKind
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.participation import Participation
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from seatrial.harness.trial.live.crash_watch import CrashWatch
 
 AFTER_HARM_S: Final = 4.0  # for each remaining check of a run that is ending
-KEEP_GOING: Final = "use --keep-going to continue"
 
 
 @dataclass(slots=True, kw_only=True, repr=False)  # asyncio formats the result of its main task, however large.

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from seatrial.checkers.stops import KEEP_GOING
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.environments.exact.event_loop import doze
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.run_record import store_crashes
-from seatrial.harness.trial.live.collected import KEEP_GOING
 
 POLL_S = 0.05
 EXACT_POLL_S = 0.25

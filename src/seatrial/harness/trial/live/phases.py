@@ -204,11 +204,7 @@ async def carry_out(
         )
         sinks = _with_hold_gate(sinks, trial, cluster, collected)
         begun(collected)
-        background = [asyncio.ensure_future(poll.run())]
-        background.append(asyncio.ensure_future(_show_progress(trial, audience, collected, poll)))
-        background.append(asyncio.ensure_future(_write_messages(cluster, recorder, sinks.messages)))
-        if sinks.standstills is not None:
-            background.append(asyncio.ensure_future(_note_standstills(collected, sinks.standstills)))
+        background = _start_recording(trial, cluster, collected, poll, sinks, audience)
         stack.push_async_callback(cancel_and_wait, background)
 
         audience.phase("under faults" if plan.faults else "under load")
@@ -238,11 +234,20 @@ async def carry_out(
             background.append(asyncio.ensure_future(watch.run(partial(collected.give_up, StopKind.NODE_LOST))))
         await _until(trial, _nemesis(prepared, live, sinks), live)
         collected.note_end_of_faults(recorder.now_ns())
-        if plan.faults:
-            audience.phase("waiting for recovery")
-        await _recover_and_finish(live, probes)
+        await _recover_and_finish(live, probes, had_faults=bool(plan.faults))
         _note_failures(background, collected)
         return collected
+
+
+def _start_recording(
+    trial: Trial, cluster: Cluster, collected: Collected, poll: StatusPoll, sinks: Sinks, audience: Audience
+) -> list[asyncio.Task[None]]:
+    """Start the tasks that follow the statuses, the progress, the messages and the harness's own stalls."""
+    work = [poll.run(), _show_progress(trial, audience, collected, poll)]
+    work.append(_write_messages(cluster, collected.recorder, sinks.messages))
+    if sinks.standstills is not None:
+        work.append(_note_standstills(collected, sinks.standstills))
+    return [*map(asyncio.ensure_future, work)]
 
 
 def _with_hold_gate(sinks: Sinks, trial: Trial, cluster: Cluster, collected: Collected) -> Sinks:
@@ -255,8 +260,10 @@ def _with_hold_gate(sinks: Sinks, trial: Trial, cluster: Cluster, collected: Col
     return sinks.also_to(gate.on_op, faults=gate.on_fault)
 
 
-async def _recover_and_finish(live: LiveRun, probes: Probes | None) -> None:
+async def _recover_and_finish(live: LiveRun, probes: Probes | None, *, had_faults: bool) -> None:
     collected = live.collected
+    if had_faults:
+        live.run.announce("waiting for recovery")
     await _await_recovery(live)
     await _probe(probes, collected)
     await live.stop_load()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import count, islice
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -88,10 +89,7 @@ def verifying(
         on_progress: Is called at the start, and after each batch of runs that has not ended the wait.
     """
     is_related = is_related or counts
-
-    def recurs(attempt: Attempt) -> bool:
-        return any(map(is_related, filter(counts, attempt.problems)))
-
+    recurs = partial(_recurs_in, counts, is_related)
     evidence = Verification(
         before=before,
         variations_needed=_effort_for(trial).variations,
@@ -129,6 +127,10 @@ def verifying(
             on_progress(evidence)
     evidence.has_time = not any(missing)
     return evidence
+
+
+def _recurs_in(counts: Callable[[Problem], bool], is_related: Callable[[Problem], bool], attempt: Attempt) -> bool:
+    return any(map(is_related, filter(counts, attempt.problems)))
 
 
 def _failed(evidence: Verification, attempt: Attempt, form: Form, problems: Sequence[Problem]) -> Verification:
