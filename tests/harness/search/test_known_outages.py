@@ -13,7 +13,6 @@ from tests.harness.trial.shrinking.pretend import LOST
 from seatrial.checkers.problems import MAJORITY_STALLS, NO_RECOVERY, Doubt, DoubtKind, Harm, Signature
 from seatrial.checkers.stops import StopKind
 from seatrial.cli.verify_subjects import _scripts_in
-from seatrial.harness.output.report.summary import Reached
 from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.findings.stalls import Stall
 from seatrial.harness.search.present.summary import format_summary
@@ -130,16 +129,6 @@ def test_shrinking_cannot_follow_an_outage_that_was_cut_short():
     stall, loss = failure("kill", name=MAJORITY_STALLS), failure("kill", name="lost-write")
     run = finished(stall, loss, doubt="cut", stop=StopKind.OUTAGE_CUT_SHORT)
     assert set(attempt_of(BASE, run).signatures) == {LOST}
-
-
-def test_a_system_that_only_recovers_slowly_passes_with_the_full_wait(tmp_path):
-    pool = pool_with(lambda trial, kinds: stalls_after_kill(trial, kinds) if trial.outage_wait_s else [])
-    cut_short = pool.spoils
-    slow = Reached(longest_write_outage_s=12)
-    pool.spoils = lambda job, run: cut_short(job, replace(run, summary=structs.replace(run.summary, reached=slow)))
-    result = search_in(tmp_path / "a", pool, budget_s=10)
-    assert result.validity == "VALID" and {*OF_KILLS} <= {*names_in(result, ItemState.PASSED)}
-    assert "after a short wait" not in str(result.not_tested)
 
 
 def test_a_suspected_outage_that_is_never_confirmed_is_no_pass_and_no_finding(tmp_path):

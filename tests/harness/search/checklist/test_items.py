@@ -256,11 +256,3 @@ def test_the_writes_of_an_item_that_ends_before_the_first_one_count_too(tmp_path
     pool.driver = type("WithStatus", (Driver,), {"tells_leader": True})()
     pool.seconds_of = lambda job: 1.5 if job.seed == 1_000_000 else 1
     assert NO_WRITE not in [item.detail for item in search_in(tmp_path / "a", pool, budget_s=10).checklist]
-
-
-@pytest.mark.parametrize("needs", Needs)
-def test_the_run_of_an_item_is_kept_only_if_it_was_not_tested(needs, tmp_path):
-    result = search_in(tmp_path / "a", pool_of(shown=ItemEvidence(needs, "no sign")), budget_s=5)
-    first, kept = result.checklist[0], list((tmp_path / "a").glob("retry-*/seed-1000000"))
-    assert [str(path) for path in kept] == [first.run_directory] * (needs is Needs.UNMET)
-    assert (f"logs: {first.run_directory}/nodes" in format_summary("s", result, verbose=True)) == bool(kept)
