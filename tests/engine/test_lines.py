@@ -30,6 +30,21 @@ for thread in threads: thread.join()
 assert len(made) == 1
 """
 GAP_LINE = 8
+LAST_ROUND = """
+import sys, threading
+state, last_round = {}, threading.Event()
+def read():
+    last_round.wait()
+    state["seen"] = state["copy"]
+reader = threading.Thread(target=read)
+reader.start()
+for number in range(20_000):
+    if "fixed" in sys.argv: state["copy"] = number
+    if number == 19_999: last_round.set()
+    state["copy"] = number
+reader.join()
+assert state["seen"] == 19_999
+"""
 UPDATING = """
 import sys, threading
 print(sys.version)
@@ -126,6 +141,12 @@ def test_a_line_is_held_before_its_store_only_where_the_interpreter_can_switch_t
     command = command_of(python, tmp_path, UPDATING.format(update))
     can_switch = "get" in update or b"free-threading" in run(command, Schedule(1)).stdout
     assert any(has_failed(outcome) for _, outcome in schedules(command, 60 if can_switch else 12)) == can_switch
+
+
+@pytest.mark.parametrize(("arguments", "count"), [((), 60), (("fixed",), 12)])
+def test_a_race_that_shows_only_in_the_last_round_of_a_loop_is_found(tmp_path, arguments, count):
+    command = command_of(sys.executable, tmp_path, LAST_ROUND, *arguments)
+    assert any(has_failed(outcome) for _, outcome in schedules(command, count)) == (not arguments)
 
 
 def test_a_hold_is_found_again_after_its_line_has_moved(tmp_path):

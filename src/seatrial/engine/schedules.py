@@ -1,9 +1,9 @@
 """The schedules of a command, and the choice of their holds. `native/holds` carries them out.
 
-Most schedules are ranked: the engine gives each thread a priority, and holds it at each place of the project's own code
+In a ranked schedule, the engine gives each thread a priority, and holds it at each place of the project's own code
 next to a lock, at each line that a runtime announces, and at each call on an object that the test changes. The others
 have a few holds that are drawn before the run, from all places that earlier runs of the test have reached. Each kind
-finds races that the other misses.
+finds races that the other misses. If a test has lines, every second schedule holds only some of those.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, StrEnum
-from itertools import accumulate, cycle
+from itertools import accumulate, cycle, product
 from pathlib import Path
 from typing import Final, Protocol, Self
 
@@ -72,6 +72,7 @@ CALL_WEIGHTS: Final = {
     **dict.fromkeys(("openat", "pread64", "pwrite64", "fsync", "fdatasync", "flock", "sched_yield"), 1),
     **dict.fromkeys(("rename", "renameat", "renameat2", "unlink", "unlinkat", "mkdir", "mkdirat"), 1),
 }
+LINE_SHARES: Final = (1 / 3, 1 / 6)  # of the lines that get a hold in `_holds_at_lines`
 NEAREST_LINES: Final = 3
 
 
@@ -234,6 +235,8 @@ class Planner:
         self._ranked_in_a_row = 0
         self._ranked_kinds: set[Where] = set()
         self._may_rank = True
+        self._are_lines_due = False
+        self._line_rounds = cycle(product(LINE_SHARES, (False, True)))
         self._last_places: Counter[Place] = Counter()
         self._has_surveyed_all = False
         self._messages = 0
@@ -290,6 +293,9 @@ class Planner:
 
     def next(self) -> Schedule:
         """Return a new schedule that varies the order. Unless the first one has ranked holds, no other is ranked."""
+        self._are_lines_due = bool(self._lines) and not self._are_lines_due
+        if self._are_lines_due:
+            return Schedule(self._seed(), self._holds_at_lines())
         has_ranked_blocks = bool(IN_CODE & self._ranked_kinds)
         in_a_row = RANKED_IN_A_ROW if has_ranked_blocks else RANKED_IN_A_ROW_AT_CALLS
         if self._count and not (self._may_rank and self._ranked_kinds and self._ranked_in_a_row < in_a_row):
@@ -302,6 +308,17 @@ class Planner:
         if self._count and self._ranked_in_a_row < in_a_row:  # Only listed holds need a survey before them.
             return Schedule(self._seed(), holds, ranking=ranking)
         return self._new_schedule(holds, ranking)
+
+    def _holds_at_lines(self) -> tuple[Hold, ...]:
+        """Return holds at the first visit to some lines, or at the last.
+
+        Most lines are far from a race, and a ranking rarely lets one thread pass many while another stays at one. A
+        lost update or wake-up often shows only at the last visit, because a later one would repair it.
+        """
+        share, is_late = next(self._line_rounds)
+        lines = [place for place in self._lines if place in self._candidates]
+        chosen = self._random.sample(lines, min(HOLDS_MAX, math.ceil(share * len(lines))))
+        return tuple(Hold(place, self._candidates[place].visits if is_late else 1, ORDER_NS[1]) for place in chosen)
 
     def _draw_rankings(self) -> Iterator[tuple[Ranking, bool]]:
         """Yield rounds of rankings, each with whether it gets a `_last_place`.
