@@ -54,7 +54,8 @@ class VerifyProgress:
         elif any(so_far.missing) and self._updated_s >= self._printed_s + LINE_EVERY_S:
             self._printed_s = self._updated_s
             self._note(self._describe_progress(so_far))
-        if self._has_estimated and any(so_far.missing) and not (self._has_warned or so_far.ambiguous):
+        is_estimate_firm = self._has_estimated and not self.shrinking_s  # A shorter script may replace this one.
+        if is_estimate_firm and any(so_far.missing) and not (self._has_warned or so_far.ambiguous):
             self._warn_of_short_budget(so_far)
 
     @property
