@@ -10,13 +10,12 @@ import msgspec
 from seatrial.engine import trust
 from seatrial.engine.bundle import Bundle
 from seatrial.engine.recording import Recording
-from seatrial.engine.sharing import ELF
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers.older_build import PROGRAM_OPTION
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.exact.stored import changed_own_files
-from seatrial.harness.trial.runners.program_files import files_in_command, stored_digests, with_imports
+from seatrial.harness.trial.runners.program_files import files_in_command, is_compiled, stored_digests, with_imports
 from seatrial.harness.trial.settings.file_digests import has_another_key, part_of
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
@@ -66,7 +65,7 @@ def build_of(trial: Trial, driver: Driver, failure: RunDirectory) -> Build:
     elif changes and has_changed:
         changes.insert(0, UNCHANGED)
     is_traced = (failure.root / RECORDING).exists()  # The engine has recorded every file that the nodes opened.
-    is_whole = all(file in has_changed and (is_traced or _is_compiled(file)) for file in files)
+    is_whole = all(file in has_changed and (is_traced or is_compiled(file)) for file in files)
     return Build(files or [name], changes, bool(has_changed), list(has_changed), may_omit_files=not is_whole)
 
 
@@ -113,14 +112,6 @@ def _differs(file: str, digest: str) -> bool:
         return digest not in part_of(Path(file), is_script=False).known_as
     except OSError:  # The file has been removed.
         return True
-
-
-def _is_compiled(file: str) -> bool:
-    try:
-        with Path(file).open("rb") as opened:
-            return opened.read(len(ELF)) == ELF
-    except OSError:
-        return False
 
 
 def _names(files: list[str]) -> str:

@@ -1,6 +1,7 @@
 """`--resume` keeps the passes of items, but only for the same program and settings."""
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from msgspec import structs
@@ -72,3 +73,24 @@ def test_an_item_that_has_once_failed_with_this_program_runs_again(program, tmp_
     search_in(tmp_path / "b", failing, budget_s=1, resume=tmp_path / "a", items=["restart"])
     search_in(tmp_path / "c", pool_using(program), budget_s=1, resume=tmp_path / "a")
     assert items_run_in(tmp_path / "c") == {"replication", "restart"}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("environment", ["exact", "local"])
+@pytest.mark.sampled(1)
+def test_an_edit_of_a_module_that_the_client_imports_is_noticed(environment, engine, ledger, result_of, tmp_path):
+    (module := tmp_path / "settings.py").write_text("TIMEOUT_S = 1\n")
+    client = (Path(__file__).parent / "ledger_client.py").read_text()
+    (tmp_path / "client.py").write_text(f"{client}\nimport settings\n")
+    options = (*ledger("sound"), "--client", "client.py:Registers", "--env", environment, "--faults", "kill")
+
+    def is_kept(out, *resume):
+        result = result_of("search", *options, "--shard", "3/19", "--budget", "1ms", "--jobs", 1, "--out", out, *resume)
+        (restart,) = (item for item in result["checklist"] if item["name"] == "restart")
+        assert restart["state"] == "passed"
+        return "earlier search" in restart["detail"]
+
+    assert not is_kept("a")
+    assert is_kept("b", "--resume", "a")
+    module.write_text("TIMEOUT_S = 20\n")
+    assert not is_kept("c", "--resume", "b")

@@ -34,7 +34,9 @@ def kill_at_a_record(search, rng, files):
 
 
 def crashes_by_seed(trial, kinds):
-    return [Signature("process-crashed", place=f"f{trial.seed}")] * (trial.seed in (2, 9, 30) and len(kinds) == 2)
+    return [Signature("process-crashed", place=f"f{trial.seed}")] * (
+        trial.seed in (2, 5, 9, 14, 30) and len(kinds) == 2
+    )
 
 
 @pytest.mark.slow

@@ -15,11 +15,10 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-from seatrial.engine.sharing import ELF
 from seatrial.harness.drivers.older_build import INTERPRETER
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.exact.run import POSTPONED, USED_FILES
-from seatrial.harness.trial.runners.program_files import files_in_command, with_imports
+from seatrial.harness.trial.runners.program_files import files_in_command, is_compiled, with_imports
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.inputs import plugins
 from seatrial.inputs.files import PACKAGE
@@ -65,7 +64,7 @@ def _files_of(command: Sequence[str], run: RunDirectory) -> list[str]:
     programs = [file for file in files if os.access(file, os.X_OK) and not file.endswith(".py")]
     interpreters = [Path(file).name for file in programs if INTERPRETER.fullmatch(Path(file).name)]
     scripts = with_imports(file for file in files if file.endswith(".py"))
-    if not all(map(_is_compiled, programs)) or not all(name.startswith("python") for name in interpreters):
+    if not all(map(is_compiled, programs)) or not all(name.startswith("python") for name in interpreters):
         return []
     if (interpreters and not scripts) or not all(map(_imports_only_neighbors, scripts)):
         return []
@@ -78,11 +77,6 @@ def _file_called(word: str) -> str | None:
 
 def _absolute(files: Iterable[Path | str | None]) -> list[str]:
     return [str(Path(file).absolute()) for file in files if file]
-
-
-def _is_compiled(file: str) -> bool:
-    with Path(file).open("rb") as opened:
-        return opened.read(len(ELF)) == ELF
 
 
 def _imports_only_neighbors(script: str) -> bool:

@@ -11,6 +11,7 @@ from typing import Literal
 
 import msgspec
 
+from seatrial.engine.sharing import ELF
 from seatrial.harness.output.rundir import RunDirectory, write_whole
 from seatrial.harness.trial.settings.checkout import relocation
 from seatrial.harness.trial.settings.file_digests import part_of
@@ -38,6 +39,14 @@ def files_in_command(run: RunDirectory) -> list[str]:
 def _is_in_a_run(file: Path) -> bool:
     """Return whether a file belongs to any run, such as the one of which this one is a copy."""
     return any(os.path.isfile(RunDirectory(parent).command_line(1)) for parent in file.parents)  # noqa: PTH113
+
+
+def is_compiled(file: str) -> bool:
+    try:
+        with Path(file).open("rb") as opened:
+            return opened.read(len(ELF)) == ELF
+    except OSError:
+        return False
 
 
 def with_imports(files: Iterable[str]) -> list[str]:
