@@ -45,7 +45,7 @@ from seatrial.inputs.system_names import shown_name
 
 def journals_to_merge(directories: Sequence[Path]) -> list[Journal]:
     """Return the journal of each search once, unless another of them continues it. Raises BadTrial."""
-    by_id = {}
+    by_id: dict[str, Journal] = {}
     for directory in directories:
         if not directory.is_dir():
             raise BadTrial(f"{directory} is not a directory")

@@ -31,9 +31,11 @@ def used_files(run: RunDirectory, trial: Trial) -> list[str]:
     """Return the files of the program, the system's description and the client, unless one has changed meanwhile."""
     try:
         files = _used_under_engine(run) if trial.runs_in.has_engine else _named_by_commands(run, trial)
-        compared = {file for file in files if not file.startswith(NOT_COMPARED) and Path(file).is_file()}
+        paths = {Path(file) for file in files if not file.startswith(NOT_COMPARED)}
+        own = run.root.absolute()  # The run has copies of the user's Python files, and is deleted if it passes.
+        compared = [path for path in paths if path.is_file() and not path.is_relative_to(own)]
         began = run.trial.stat().st_mtime
-        return [] if any(Path(file).stat().st_mtime > began for file in compared) else sorted(compared)
+        return [] if any(path.stat().st_mtime > began for path in compared) else sorted(map(str, compared))
     except (OSError, ValueError):
         return []
 
@@ -53,9 +55,10 @@ def _named_by_commands(run: RunDirectory, trial: Trial) -> list[str]:
     programs = [_files_of(command, run) for command in commands]
     if not all(programs):
         return []
-    described = [plugins.file_of(name) for name in (trial.system, trial.client or "")]
-    loaded = [getattr(module, "__file__", None) for module in list(sys.modules.values())]  # The clients have run here.
-    return [*_absolute([*described, *loaded]), *(file for files in programs for file in files)]
+    loaded = [
+        getattr(module, "__file__", None) for module in list(sys.modules.values())
+    ]  # The driver and clients ran here.
+    return [*_absolute([plugins.file_of(trial.system), *loaded]), *(file for files in programs for file in files)]
 
 
 def _files_of(command: Sequence[str], run: RunDirectory) -> list[str]:
