@@ -6,6 +6,7 @@ import pytest
 
 from seatrial.inputs.durations import format_ms, seconds
 from seatrial.inputs.files import toml_of
+from seatrial.inputs.plugins import imported_libraries
 from seatrial.inputs.structs import parse_struct, parse_struct_json
 from seatrial.inputs.suggestions import invalid_choice_message, nearest, unknown_name_message
 from seatrial.sim.case import Case
@@ -122,3 +123,11 @@ def test_json_is_told_apart_from_what_does_not_fit() -> None:
         parse_struct_json(b"{", Case)
     with pytest.raises(ValueError, match="did you mean 'seed'"):
         parse_struct_json(b'{"sed": 1}', Case)
+
+
+def test_the_libraries_of_a_client_omit_its_neighbors_and_the_standard_library(tmp_path):
+    (tmp_path / "stubs").mkdir()
+    (tmp_path / "stubs/kv_pb2.py").write_text("from google.protobuf import descriptor\n")
+    (tmp_path / "client.py").write_text("import grpc, json, seatrial.api\nfrom stubs import kv_pb2\n")
+    libraries = imported_libraries([tmp_path / "client.py"])
+    assert libraries == ["google", "google.protobuf", "google.protobuf.descriptor", "grpc"]

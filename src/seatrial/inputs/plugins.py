@@ -12,7 +12,7 @@ import importlib.util
 import re
 import sys
 import traceback
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from pathlib import Path
@@ -129,6 +129,24 @@ def local_imports(file: Path) -> list[Path]:
             found |= new
             waiting += new
     return sorted(found - {file})
+
+
+def imported_libraries(files: Iterable[Path]) -> list[str]:
+    """Return the dotted names that may be third-party modules which these files, or the modules beside them, import."""
+    libraries = set()
+    for file in files:
+        sources = [file, *local_imports(file)]
+        neighbors = {source.relative_to(file.parent).parts[0].removesuffix(".py") for source in sources}
+        others = {"seatrial", *neighbors, *sys.stdlib_module_names}
+        names = (name for source in sources for name in _imported_modules(source))
+        libraries |= {name for name in names if name.partition(".")[0] not in others}
+    return sorted(libraries)
+
+
+def files_defining(kind: type) -> list[Path]:
+    """Return the user's files in which a class or its bases are defined."""
+    modules = {base.__module__ for base in kind.__mro__}
+    return [path for path, module in _loaded.items() if module.__name__ in modules]
 
 
 def imported_names(file: Path) -> set[str]:

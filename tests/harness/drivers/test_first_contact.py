@@ -239,6 +239,14 @@ def test_a_mistake_in_the_file_is_named(tmp_path, table, message):
         TomlDriver(describe(tmp_path, more=table))
 
 
+def test_only_a_client_that_describes_a_deletion_deletes_keys(tmp_path):
+    plain = TomlDriver(describe(tmp_path, more=JSON_CLIENT))
+    assert plain.supports_deletion is None and not hasattr(plain.clients["kv"], "delete")
+    deleting = TomlDriver(describe(tmp_path, more=f'{JSON_CLIENT}delete = {{ path = "/keys/{{key}}?id={{client}}" }}'))
+    assert deleting.supports_deletion and hasattr(deleting.clients["kv"], "delete")
+    assert deleting.clients["kv"].delete_request.method == "DELETE"
+
+
 def test_a_consistency_level_needs_no_other_client(tmp_path):
     file = describe(tmp_path, more='[client]\nconsistency = "eventual"')
     workloads = Prepared.of(resolve({"system": str(file)})).workloads

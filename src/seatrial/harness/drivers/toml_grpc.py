@@ -118,6 +118,7 @@ class StatusCall:
 
 def status_call(query: StatusQuery, client: ClientTable, here: Path, errors: list[str]) -> StatusCall | None:
     """Return the call, whose .proto file is by default the client's. Add any mistakes to `errors`."""
+    call = None
     with _noting(errors, "proto"):
         descriptors = _descriptors(query if query.proto else client, here)
         with _noting(errors, "rpc"):
@@ -129,5 +130,5 @@ def status_call(query: StatusQuery, client: ClientTable, here: Path, errors: lis
                 with _noting(errors, key):
                     if path := getattr(query, key):
                         rpc.require_reply_field(entry + path)
-            return StatusCall(rpc, query.json or {}, client.headers)
-    return None
+            call = StatusCall(rpc, query.json or {}, client.headers)
+    return call

@@ -411,5 +411,5 @@ class _TextSession(_RegisterSession):
 
 async def _first_read(session: Session, key: str, write_at: float) -> None:
     if asyncio.get_running_loop().time() >= write_at:
-        await session.perform(Request("write", key, 0))
+        await session.perform(Request("write", key, 1))
     await session.prepare("read", key)

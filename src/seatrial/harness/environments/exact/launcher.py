@@ -6,6 +6,7 @@ import sys
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from seatrial.engine.build import built
 from seatrial.engine.bundle import Bundle
@@ -15,6 +16,8 @@ from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.exact import preparation, surroundings
 
+OPTIONAL_IMPORT: Final = "\ntry: import {}\nexcept (Exception, SystemExit): pass"
+
 
 class HarnessLauncher(Launcher):
     """Prepares the host for a driver, and runs Python under the engine. Raises CannotRunHere or ValueError.
@@ -23,6 +26,7 @@ class HarnessLauncher(Launcher):
         order: What the harness inside finds in the file `ORDER`.
         modules: The modules that it imports. Python compiles any others during each run.
         warm_up: Python code that loads further modules, so that they too are compiled in advance.
+        libraries: The modules that the user's code may import. They are compiled in advance, if they exist.
         texts: The paths and contents of the user's files, which may name variables and entries of /tmp.
         own_paths: The user's files and directory. A bundle may contain the files of their checkouts.
         recorded: The execution to compare with. Its launch is repeated if possible.
@@ -36,6 +40,7 @@ class HarnessLauncher(Launcher):
         *,
         modules: Sequence[str],
         warm_up: str = "",
+        libraries: Sequence[str] = (),
         texts: Sequence[str],
         own_paths: Sequence[Path] = (),
         recorded: Recording | None,
@@ -54,11 +59,12 @@ class HarnessLauncher(Launcher):
         if recorded is not None and recorded.launch.can_repeat(order):
             launch = recorded.launch
         else:
-            environment = surroundings.environment(modules)
+            environment = surroundings.environment([*modules, *libraries])
             shares = surroundings.shares([order, prepared, *texts, *(environment | variables).values()])
             launch = Launch(sys.executable, environment, shares, order, prepared)
         super().__init__(launch, variables=variables, own_paths=own_paths, recorded=recorded, has_template=has_template)
         self._modules = modules
+        warm_up += "".join(OPTIONAL_IMPORT.format(library) for library in libraries)
         self._compile = partial(surroundings.compile_modules, modules, launch.environment, warm_up)
         if not has_template:
             self._compile()

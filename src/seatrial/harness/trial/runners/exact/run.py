@@ -66,7 +66,7 @@ from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json
-from seatrial.inputs.plugins import file_of, local_imports, with_file
+from seatrial.inputs.plugins import file_of, files_defining, imported_libraries, local_imports, with_file
 from seatrial.text.surrogates import decode_json, encode_json
 
 # The virtual time for start-up, late faults, hanging requests, recovery and final reads. Each has its own limit too.
@@ -330,10 +330,13 @@ class ExactRun:
 def _launcher_of(driver: Driver, encoded: str, recorded: Recording | None) -> Launcher:
     """Return the launcher of an encoded `Order`. Encoding a recorded one again could change it, such as 6 to 6.0."""
     order = Order.decode(encoded)
+    code = [file for file in _users_files(order.trial) if file.suffix == ".py"]
+    code += [file for client in driver.clients.values() for file in files_defining(client)]
     return HarnessLauncher(
         driver,
         encoded,
         modules=[exact_inside.__name__, exact_cluster.__name__],
+        libraries=imported_libraries(code),
         texts=[order.directory, *map(str, _users_files(order.trial)), *_users_texts(order.trial)],
         own_paths=[Path(order.directory), *_users_files(order.trial)],
         recorded=recorded,
