@@ -40,3 +40,23 @@ def test_a_failure_is_judged_even_if_no_time_remains_to_shrink_it(project, may_s
     inquiry = Inquiry(ProgramTracks([track]), track, suspect)
     follow_up(inquiry, lambda: may_shrink)
     assert (judgement_of(inquiry).standing, suspect.is_shrunk) == (Standing.COUNTS, may_shrink)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("fails_later", "standing", "runs"), [(True, Standing.COUNTS, 2), (False, Standing.DOUBTED, 5)]
+)
+def test_one_native_pass_does_not_blame_the_engine(project, fails_later, standing, runs):
+    script = "test -d /sys/kernel && test ! -e unlucky"  # The engine has no /sys/kernel.
+    invocation = Invocation(arguments=("/bin/sh", "-c", script), directory=str(project.root), environment={})
+    case = Case(name="test", invocation=invocation)
+    runner = Runner(case, Rules(), threading.Event(), limit_s=600)
+    track = Track(case, runner, Planner(1), main_phase=Phase.ORDER, window=1)
+    drawn = track.begin()
+    (suspect,) = track.add(drawn, runner.run(drawn.schedule))
+    track.natives = (runner.run_natively(60, ends_at_deadlock=False),)
+    if fails_later:
+        project.write("unlucky", "")
+    inquiry = Inquiry(ProgramTracks([track]), track, suspect)
+    follow_up(inquiry, lambda: True)
+    assert (judgement_of(inquiry).standing, len(track.natives)) == (standing, runs)

@@ -21,6 +21,7 @@ from seatrial.stress.runs import Run, TooCostly
 from seatrial.stress.tracks import Comparison, Inquiry, ProgramTracks, Sighting, Track
 
 CHEAP_CONTROLS_S: Final = 5
+NATIVE_RUNS_MAX: Final = 5
 COMPARED_SEEDS: Final = 6
 VARIATION_WORK_FACTOR: Final = 5
 VARIATION_WORK_MARGIN_S: Final = 2
@@ -85,7 +86,9 @@ def _has_never_passed(inquiry: Inquiry) -> bool:
 def _may_be_the_engines(inquiry: Inquiry) -> bool:
     evidence = evidence_of(inquiry)
     is_constant = evidence.without_holds.has_failed and not inquiry.track.is_subtest
-    return inquiry.track.native is None and is_constant and needs_native_run(evidence)
+    natives = len(inquiry.track.natives)
+    is_open = not natives or (evidence.without_engine.seen is Seen.PASSED and natives < NATIVE_RUNS_MAX)
+    return is_open and is_constant and needs_native_run(evidence)
 
 
 def _has_holds(inquiry: Inquiry) -> bool:
@@ -118,12 +121,18 @@ def _run_without_engine(inquiry: Inquiry) -> None:
     usual_s = inquiry.track.durations.native_s
     if inquiry.is_of_whole:
         usual_s = max(usual_s, _native_s_of_tests(inquiry.program))
-    inquiry.track.native = _native_run(inquiry, inquiry.track, usual_s)
+    inquiry.track.natives += (_native_run(inquiry, inquiry.track, usual_s),)
+
+
+def _seek_native_failure(inquiry: Inquiry) -> None:
+    """A race that every schedule loses may be won natively now and then, so one pass does not blame the engine."""
+    while _may_be_the_engines(inquiry):
+        _run_without_engine(inquiry)
 
 
 def _run_with_neighbours(inquiry: Inquiry) -> None:
     if whole := inquiry.program.whole:
-        whole.native = _native_run(inquiry, whole, _native_s_of_tests(inquiry.program))
+        whole.natives += (_native_run(inquiry, whole, _native_s_of_tests(inquiry.program)),)
 
 
 def _run_whole_test(inquiry: Inquiry) -> None:
@@ -203,7 +212,7 @@ def look_again(inquiry: Inquiry, schedule: Schedule) -> Sighting | None:
 CONTROLS: Final = (
     Control(Change.NO_ENGINE, Moment.BEFORE_SHRINKING, _native_run_may_save_time, _run_without_engine),
     Control(Change.NO_HOLDS, Moment.BEFORE_SHRINKING, _has_never_passed, _run_without_holds),
-    Control(Change.NO_ENGINE, Moment.BEFORE_SHRINKING, _may_be_the_engines, _run_without_engine),
+    Control(Change.NO_ENGINE, Moment.BEFORE_SHRINKING, _may_be_the_engines, _seek_native_failure),
     Control(Change.NEW_SEEDS, Moment.AFTER_SHRINKING, _has_holds, _run_new_seeds),
     Control(Change.OTHER_SUBTESTS, Moment.AT_THE_END, _awaits_whole_test, _run_whole_test),
     Control(Change.NEIGHBOURS, Moment.AFTER_OTHER_TESTS, _fails_natively_alone, _run_with_neighbours),

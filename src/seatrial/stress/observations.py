@@ -101,7 +101,7 @@ def evidence_of(inquiry: Inquiry) -> FailureEvidence:
         denials=run.outcome.denials.calls,
         lacking=(*run.outcome.refused, *run.outcome.absent),
         without_holds=result_without_holds(failure, track),
-        without_engine=_native_result(failure, track.native),
+        without_engine=_result_without_engine(failure, track),
         with_neighbours=with_neighbours,
         in_whole_test=seen_in_whole_test(inquiry),
     )
@@ -128,6 +128,12 @@ def result_without_holds(failure: Failure, track: Track) -> ControlResult:
     if len(seen) < track.control_schedules:
         return NOT_YET_RUN
     return ControlResult(Seen.FAILED_ALIKE if set(seen) == {Seen.FAILED_ALIKE} else Seen.FAILED_OTHERWISE)
+
+
+def _result_without_engine(failure: Failure, track: Track) -> ControlResult:
+    """One native run that fails decides."""
+    results = [_native_result(failure, native) for native in track.natives] or [NOT_YET_RUN]
+    return next((result for result in results if result.has_failed), results[-1])
 
 
 def _native_result(failure: Failure, native: Run | None) -> ControlResult:

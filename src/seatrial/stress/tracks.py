@@ -127,7 +127,7 @@ class Track:
         unheld: The readings of the first schedules without holds, and of each later one with other failures.
         harmless: The refused calls of the runs that have passed.
         passing: The first run that has passed.
-        native: The run without the engine, which all of the case's failures share.
+        natives: The runs without the engine, which all of the case's failures share.
         sample: The first run, if it was asked to be kept.
         durations: Those of all runs so far. A drawn schedule gets only those that its source has learned.
         cut_s: The longest virtual time of a schedule that did not end. `cut_wall_s` is the longest real time.
@@ -171,13 +171,18 @@ class Track:
         self.harmless: set[str] = set()
         self.without_lines: set[Unheld] = set()
         self.passing: Passing | None = None
-        self.native: Run | None = None
+        self.natives: tuple[Run, ...] = ()
         self.sample: Run | None = None
 
     @property
     def _needed(self) -> int:
         """The number of outcomes on which the next schedule is based."""
         return min(self.started, max(1, self.started + 1 - self._window))
+
+    @property
+    def native(self) -> Run | None:
+        """The first run without the engine."""
+        return self.natives[0] if self.natives else None
 
     @property
     def is_ready(self) -> bool:

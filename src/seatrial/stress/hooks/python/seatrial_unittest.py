@@ -56,7 +56,8 @@ def _keep_only(wanted: str, suite: Any) -> bool:
     """Return whether a suite has the test. The suites around that test remain, because they may set it up."""
     if not isinstance(suite, BaseTestSuite):
         return bool(suite.id() == wanted)
-    suite._tests = [member for member in suite if _keep_only(wanted, member)]
+    members: list[Any] = list(suite)
+    suite._tests = [member for member in members if _keep_only(wanted, member)]
     return bool(suite._tests)
 
 
