@@ -49,12 +49,13 @@ GRADLE_FRAMEWORKS = {
 }
 POM = """<project><modelVersion>4.0.0</modelVersion>
 <groupId>example</groupId><artifactId>{name}</artifactId><version>1</version>
-<properties><surefire>3.5.4</surefire>
+<properties><surefire>3.5.4</surefire><forks>1</forks>
 <maven.compiler.source>17</maven.compiler.source><maven.compiler.target>17</maven.compiler.target>
 <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding></properties>{content}</project>"""
-SUREFIRE = """<dependencies>{dependencies}</dependencies><build><plugins><plugin>
+SUREFIRE = """<dependencies>{dependencies}</dependencies><build><plugins>
+<plugin><artifactId>maven-compiler-plugin</artifactId><version>3.13.0</version></plugin><plugin>
 <artifactId>maven-surefire-plugin</artifactId><version>${{surefire}}</version><configuration>
-<argLine>-Dargument=true -XX:TieredStopAtLevel=1</argLine><excludedGroups>{excluded}</excludedGroups>
+<forkCount>${{forks}}</forkCount><argLine>-Dargument=true -XX:TieredStopAtLevel=1</argLine><excludedGroups>{excluded}</excludedGroups>
 <systemPropertyVariables><colour>a b</colour><db.password>hunter22</db.password></systemPropertyVariables>
 <environmentVariables><LAMP>on</LAMP></environmentVariables></configuration></plugin></plugins></build>"""
 DEPENDENCY = "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"

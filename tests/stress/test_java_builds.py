@@ -55,12 +55,16 @@ def suite_of(project, arguments):
     )
 
 
-def states_of(case):
+def reading_of(case):
     jvm = case.invocation
     done = subprocess.run(jvm.arguments, cwd=jvm.directory, env=jvm.environment, capture_output=True, timeout=120)
-    reading = read(done.stdout.decode(), done.returncode, jvm.directory)
-    assert all(failure.location.file.endswith("Test.java") for failure in reading.failures), done
-    assert bool(done.returncode) == ("failed" in reading.states.values()), done
+    return read(done.stdout.decode(), done.returncode, jvm.directory)
+
+
+def states_of(case):
+    reading = reading_of(case)
+    assert all(failure.location.file.endswith("Test.java") for failure in reading.failures), reading
+    assert bool(reading.failures) == ("failed" in reading.states.values()), reading
     return dict(reading.states)
 
 
@@ -93,3 +97,40 @@ def test_the_tests_and_outcomes_are_those_of_the_build_tool(project, seed, comma
         assert states_of(case) == {case.name: expected[case.name]}
         assert "hunter22" not in " ".join(case.invocation.arguments)
         assert "hunter22" in case.invocation.environment.values()
+
+
+RACES = """
+static int count;
+@Test void loses() throws Exception {
+    Thread other = new Thread(() -> count++);
+    other.start();
+    count++;
+    other.join();
+    Assertions.assertEquals(2, count);
+}
+@Test void exits() { System.exit(0); }
+@Test void passes() { Assertions.assertTrue(getClass().getModule().isNamed()); }
+@Disabled @Test void skipped() {}
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.external
+def test_a_race_in_a_maven_module_is_named_and_replayed(project):
+    needs("mvn")
+    java_projects.write_builds(project, ["jupiter"])
+    java_projects.write_class(project, "jupiter", "CountTest", RACES)
+    project.write("jupiter/src/main/java/module-info.java", "module example {}")
+    project.write("jupiter/src/main/java/jupiter/Empty.java", "package jupiter; class Empty {}")
+    command = ["mvn", "test", "-Dtest=CountTest#loses"]
+    result = project.stress(*command, runs=100, options=["-x", "--out=found"], **QUICK)
+    (finding,) = result["findings"]
+    assert (finding["test"], finding["place"]["line"]) == ("jupiter.CountTest#loses", 11)
+    assert all("count++" in hold["source"] for hold in finding["holds"])
+    assert "replayed exactly" in project.seatrial("run", "found/1").stdout
+    suite = suite_of(project, ["mvn", "test", "-Dforks=2"])
+    assert len(suite.cases) == 4
+    readings = {case.name.partition("#")[2]: reading_of(case) for case in suite.cases}
+    assert readings["exits"].failures and readings["passes"].passes and readings["skipped"].skipped
+    with pytest.raises(CannotStress, match="forkCount"):
+        suite_of(project, ["mvn", "-q", "test", "-Dforks=0", "-Dtest=CountTest#skipped+loses", *MAVEN[2:]])
