@@ -56,7 +56,9 @@ final class JunitPlatform implements Launcher.Framework, PostDiscoveryFilter, Te
         if (settings.has("tag")) request.filters(TagFilter.includeTags(settings.all("tag")));
         if (settings.has("excluded-tag")) request.filters(TagFilter.excludeTags(settings.all("excluded-tag")));
         if (settings.has("engine")) request.filters(EngineFilter.includeEngines(settings.all("engine")));
-        if (settings.has("excluded-engine")) request.filters(EngineFilter.excludeEngines(settings.all("excluded-engine")));
+        if (settings.has("excluded-engine")) {
+            request.filters(EngineFilter.excludeEngines(settings.all("excluded-engine")));
+        }
         Properties parameters = new Properties();
         for (String text : settings.all("parameters")) parameters.load(new StringReader(text));
         for (String name : parameters.stringPropertyNames()) {

@@ -44,6 +44,7 @@ public final class Launcher {
             Framework framework = (Framework) Class.forName("seatrial." + name).getDeclaredConstructor().newInstance();
             framework.run(settings, selection, reporter);
         }
-        reporter.skippedAround(settings.all("only")); // TestNG 6 lists the tests of a disabled class, and then omits them.
+        // TestNG 6 lists the tests of a disabled class, and then omits them.
+        reporter.skippedAround(settings.all("only"));
     }
 }

@@ -57,7 +57,8 @@ final class Reporter {
         StackTraceElement frame = ownFrameOf(cause);
         String message = cause.toString();
         message = message.substring(0, Math.min(message.length(), MESSAGE_CHARACTERS_MAX));
-        write("failed", test, subtest, message, frame == null ? "" : fileOf(frame), frame == null ? 0 : frame.getLineNumber());
+        if (frame == null) write("failed", test, subtest, message, "", 0);
+        else write("failed", test, subtest, message, fileOf(frame), frame.getLineNumber());
         if (!subtest.isEmpty()) end(test);
         running.remove(test);
         ended.add(test);

@@ -1,5 +1,6 @@
 package seatrial;
 
+import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.regex.Pattern;
@@ -56,8 +57,8 @@ final class Selection {
         if (resolver == null) return true;
         try {
             String file = className.replace('.', '/') + ".class";
-            return (Boolean)
-                    resolver.getClass().getMethod("shouldRun", String.class, String.class).invoke(resolver, file, method);
+            Method shouldRun = resolver.getClass().getMethod("shouldRun", String.class, String.class);
+            return (Boolean) shouldRun.invoke(resolver, file, method);
         } catch (ReflectiveOperationException error) {
             throw new IllegalStateException("Surefire's filter has failed", error);
         }

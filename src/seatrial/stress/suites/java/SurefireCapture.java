@@ -16,7 +16,7 @@ import java.util.TreeSet;
 
 /**
  * An agent for the JVMs of a Maven build. In one that Surefire or Failsafe has forked, it passes the equivalent command
- * of {@link Launcher} to capture.py. It then removes the tests from the fork's configuration, so that the build goes on.
+ * of {@link Launcher} to capture.py. It then removes the tests from the fork's configuration, and the build goes on.
  */
 public final class SurefireCapture {
     private static final String[][] LISTS = {
@@ -58,7 +58,9 @@ public final class SurefireCapture {
         for (String argument : new String(commandLine, System.getProperty("sun.jnu.encoding")).split("\0")) {
             File file = new File(argument);
             if (file.isDirectory()) directory = file;
-            else if (file.getName().matches("surefire.*tmp")) files.add(file.isAbsolute() ? file : new File(directory, argument));
+            else if (file.getName().matches("surefire.*tmp")) {
+                files.add(file.isAbsolute() ? file : new File(directory, argument));
+            }
         }
         return files;
     }
@@ -136,7 +138,7 @@ public final class SurefireCapture {
 
     private static List<String> numbered(Properties properties, String prefix) {
         List<String> values = new ArrayList<>();
-        while (properties.containsKey(prefix + values.size())) values.add(properties.getProperty(prefix + values.size()));
+        for (int i = 0; properties.containsKey(prefix + i); i++) values.add(properties.getProperty(prefix + i));
         return values;
     }
 
