@@ -293,7 +293,8 @@ def _planned(fault: PlannedFault, injected: Sequence[Injected], fidelity: Fideli
 
 
 def _pinned(fault: PlannedFault, event: FaultEvent) -> PlannedFault:
-    if fault.target in RANDOM_TARGETS and event.targets:
+    # The node of an ending's trigger has a role in an election, which another node has under another seed.
+    if fault.target in RANDOM_TARGETS and event.targets and not fault.ending:
         fault = replace(fault, target=event.targets)
     if fault.when is not None and fault.when.site and event.held_site:
         fault = replace(fault, when=structs.replace(fault.when, site=event.held_site))
