@@ -124,7 +124,9 @@ def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
         if missing := missing_effect(kind, events, if_absent=f": {why}", if_ineffective=advice):
             if kind not in excused:
                 yield missing
-        elif not has_cohort and all(idle.covers_most_of(began_ns[heal.id], heal.time_ns) for heal in effective):
+        elif has_cohort or any(part.is_idle_by_design for part in claims.plan if part.kind == kind):
+            continue
+        elif all(idle.covers_most_of(began_ns[heal.id], heal.time_ns) for heal in effective):
             yield f"the clients were idle during every {kind}: use --load-shape steady, and keep the workload sending"
 
 

@@ -17,7 +17,7 @@ from seatrial.harness.cluster.cues import CueKind
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.machine import DiskFull, PowerFailure
 from seatrial.harness.faults.messages import describe_unmatched_types
-from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.faults.plan import FaultPlan, Load
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import RuleOutcome, Step, Storm
 from seatrial.history import FaultEvent, OpType
@@ -37,6 +37,7 @@ class PlanPart:
     Attributes:
         fault: The id of the fault or the storm.
         rule: For a reaction or a step, its index in `Storm.rules`.
+        is_idle_by_design: Whether it hits a recovery, which gives the node its work while the clients rest.
     """
 
     name: str
@@ -45,6 +46,7 @@ class PlanPart:
     rule: int | None = None
     is_step: bool = False
     is_generated: bool = False
+    is_idle_by_design: bool = False
 
 
 def parts_of(plan: FaultPlan) -> list[PlanPart]:
@@ -57,6 +59,7 @@ def parts_of(plan: FaultPlan) -> list[PlanPart]:
             kind=fault.name,
             fault=number,
             is_generated=bool(planned.purpose),
+            is_idle_by_design=planned.load is Load.RELAPSE,
         )
         parts.append(whole)
         if isinstance(fault, Storm):
