@@ -12,9 +12,11 @@ from seatrial.harness.faults.episodes import Scope, Setting, episodes_of, plan_o
 from seatrial.harness.faults.generators.obligations import draw_obligation, obligations_of
 from seatrial.harness.faults.plan import FaultPlan, Load, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
+from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.search.draw.episodes import LARGE, Turn, draw_episodes
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.trial.settings.model import BadTrial
+from seatrial.history import ENCLOSING
 
 SETTING = Setting(nodes=3, duration_range_us=(200_000, 3_000_000))
 
@@ -65,6 +67,13 @@ def test_a_stored_plan_keeps_each_episode_and_its_purpose(generator):
     stored = FaultPlan.from_data(json.loads(json.dumps(plan.to_data())))
     assert stored == plan
     assert [episode.purpose for episode in episodes_of(stored)] == [generator.purpose] * 10
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [name for name in FAULTS if name not in ENCLOSING])
+def test_a_search_can_be_drawn_from_any_single_fault(kind):
+    plan = plan_of_search(kind, 1)
+    assert {one for fault in plan.faults for one in fault.kinds} <= {kind}
 
 
 def test_an_upgrade_of_release_0_5_is_recognized_without_a_purpose():

@@ -29,7 +29,7 @@ def test_backlogs_outages_and_tails_span_orders_of_magnitude():
 
 
 def test_a_recovering_node_gets_any_fault_of_one_node_and_no_write_follows():
-    suitable = {"kill", "isolate", "pause", "disk-full", "fail-call", "short-write", "slow-disk", "clock-skew", "cut"}
+    suitable = {"kill", "partition", "pause", "disk-full", "fail-call", "short-write", "slow-disk", "clock-skew", "cut"}
     scope = Scope(parse_kinds(",".join([*sorted(suitable), "kill-all", "wipe", "cut-clients"])), SETTING)
     episodes = [draw_relapse(scope, Rng(seed)) for seed in range(200)]
     assert {episode.faults[1].kind for episode in episodes} == suitable

@@ -137,7 +137,8 @@ def _faults_of_one_node(scope: Scope) -> list[list[str]]:
         needs_clients = fault.needs in ("clients", "invalid-requests")  # They are idle.
         # A node that loses its data or its membership starts a new recovery, which other episodes test.
         is_lasting = choice.has(Trait.ERASES_DATA) or choice.has(Trait.CHANGES_MEMBERS)
-        return Target.ONE in fault.targets and not (needs_clients or is_lasting)
+        hits_one_node = choice.has(Trait.OUTAGE) or not {Target.ONE, Target.LEADER}.isdisjoint(fault.targets)
+        return hits_one_node and not (needs_clients or is_lasting)
 
     kinds = untargeted(scope.choices, suits)
     outages = [kind for kind in kinds if Trait.OUTAGE in by_name(kind).traits]
