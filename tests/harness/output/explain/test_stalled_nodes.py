@@ -44,14 +44,15 @@ def test_each_node_has_its_last_role_and_its_first_panic_or_error():
         'node 1: candidate in term 9; 1 error, at 21.0 s: "error: entry 9 is missing"',
         "node 2: follower in term 1 until 5.0 s, and no status since; 2 panics, the first at 12.0 s: "
         '"panicked at src/main.rs:9: no inbox: SendError"',
-        "node 3: running without a known role",
+        "node 3: running (it reports no role)",
     )
 
 
 def test_the_stall_of_a_majority_is_told_as_it_was_before_the_heal():
-    first, third = told(MAJORITY_STALLS, [(10, 1, "candidate", 4), (40, 1, "leader", 5)])
+    of_third = [(9, 3, "leader", 1), (10, 3, None, None)]
+    first, third = told(MAJORITY_STALLS, [*of_third, (10, 1, "candidate", 4), (40, 1, "leader", 5)])
     assert first == "node 1: candidate in term 4"
-    assert third.startswith("node 3: under the fault 'kill")
+    assert third.startswith("node 3: last seen as leader in term 1, under the fault 'kill")
 
 
 def test_no_other_problem_lists_the_nodes():

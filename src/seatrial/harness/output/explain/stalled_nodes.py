@@ -29,8 +29,8 @@ def stalled_nodes(
     sentences = []
     for node in evidence.nodes:
         hits = [span for span in spans if node in span.injected.targets and span.begin_ns < end_ns]
-        state = _state([sample for sample in samples if sample.node == node])
         active = [f"under the fault '{span.injected.description}'" for span in hits if span.end_ns >= end_ns]
+        state = _state([sample for sample in samples if sample.node == node], is_under_fault=bool(active))
         # What an earlier process has logged cannot stall this one.
         started_ns = max((span.begin_ns for span in hits if span.is_crash and span.end_ns < end_ns), default=0)
         trouble = _trouble(errors.unusual_between(node, started_ns, end_ns))
@@ -39,15 +39,17 @@ def stalled_nodes(
     return tuple(sentences)
 
 
-def _state(samples: Sequence[StatusSample]) -> str:
+def _state(samples: Sequence[StatusSample], *, is_under_fault: bool) -> str:
     """Describe the last statuses of one node."""
     answers = [sample for sample in samples if sample.role is not None]
     if not answers:
         return "it never gave a status" if samples else ""
     role = _role(answers)
-    if samples[-1].role is None:
-        return f"{role} until {_seconds(answers[-1].time_ns)}, and no status since"
-    return role
+    if samples[-1].role is not None:
+        return role
+    if is_under_fault:  # That explains its silence.
+        return "" if answers[-1].role == UP else f"last seen as {role}"
+    return f"{role} until {_seconds(answers[-1].time_ns)}, and no status since"
 
 
 def _role(answers: Sequence[StatusSample]) -> str:
@@ -56,7 +58,7 @@ def _role(answers: Sequence[StatusSample]) -> str:
         led = sum(sample.role == "leader" for sample in by_group.values())
         return f"leader of {led} of {len(by_group)} groups"
     last = answers[-1]
-    role = "running without a known role" if last.role == UP else str(last.role)
+    role = "running (it reports no role)" if last.role == UP else str(last.role)
     return role if last.term is None else f"{role} in term {last.term}"
 
 
