@@ -21,6 +21,8 @@ from seatrial.text.display import Display
 
 HOOK_DIRECTORY: Final = str(HOOKS / "python")
 LIST_VARIABLE: Final = "SEATRIAL_LISTS_TESTS"
+# The idle threads of NumPy's OpenBLAS would otherwise spin after each use, which costs seconds under the engine.
+QUIET_NUMPY: Final = {"OPENBLAS_THREAD_TIMEOUT": "4"}
 PYTEST: Final = re.compile(r"py\.?test(-[\d.]+)?")
 INTERPRETER: Final = re.compile(r"(python|pypy|coverage)[\d.]*t?")
 # With `run`, each of these prepares an environment, and starts the rest of its command there.
@@ -32,7 +34,7 @@ OPTIONS_WITH_VALUE: Final = frozenset({"--with", "-w", "--group", "--extra", "--
 def with_hooks(command: Invocation) -> Invocation:
     """Return a command below which pytest and unittest report their tests."""
     path = os.pathsep.join(filter(None, [HOOK_DIRECTORY, command.environment.get("PYTHONPATH")]))
-    return replace(command, environment={**command.environment, "PYTHONPATH": path})
+    return replace(command, environment={**QUIET_NUMPY, **command.environment, "PYTHONPATH": path})
 
 
 def _runner_of(arguments: Sequence[str]) -> str:

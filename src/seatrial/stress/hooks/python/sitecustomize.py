@@ -8,7 +8,7 @@ Invariant: the modules here import only the standard library and the runner, and
 from __future__ import annotations
 
 import sys
-from importlib.machinery import ModuleSpec, PathFinder
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 
 HOOKS = {"_pytest.config": "seatrial_pytest", "unittest.runner": "seatrial_unittest"}
 DIRECTORY = __file__.rpartition("/")[0]
@@ -19,7 +19,7 @@ class HookFinder:
 
     def find_spec(self, name: str, path: list[str] | None = None, target: object = None) -> ModuleSpec | None:
         spec = PathFinder.find_spec(name, path) if name in HOOKS else None
-        if spec is None or spec.loader is None:
+        if spec is None or not isinstance(spec.loader, SourceFileLoader):  # Only that kind serves a single module.
             return None
         execute = spec.loader.exec_module
 
