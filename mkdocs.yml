@@ -59,12 +59,10 @@ nav:
       - guides/long-searches.md
       - guides/message-filters.md
       - guides/named-systems.md
-      - guides/images.md
-      - guides/compose.md
+      - guides/containers.md
       - guides/maelstrom.md
       - guides/explore.md
-      - guides/database-application.md
-      - guides/kafka-application.md
+      - guides/applications.md
       - guides/simulate-asyncio.md
       - guides/check-history.md
   - Understand:
@@ -76,40 +74,19 @@ nav:
       - reference/cli.md
       - reference/system-file.md
       - reference/anomalies.md
-      - reference/output.md
       - reference/checklist.md
-      - reference/stress-result.md
-      - reference/private-data.md
+      - reference/json.md
+      - reference/environment.md
       - reference/signatures.md
       - reference/faults.md
       - reference/episodes.md
-      - reference/support.md
-      - reference/workloads.md
-      - reference/systems.md
       - reference/histories.md
-      - reference/outcomes.md
       - reference/files.md
-      - reference/scripts.md
-      - reference/pytest-plugin.md
-      - reference/pytest-examples.md
       - reference/python-api.md
       - reference/python-api-scenario.md
-      - reference/python-api-sim.md
-      - reference/asyncio-support.md
-      - reference/applications.md
-      - reference/proxy.md
+      - reference/control-api.md
       - reference/known-bugs.md
       - project/compatibility.md
       - reference/glossary.md
   - Built-in server:
       - server/running.md
-      - server/kafka.md
-      - server/clients.md
-      - server/divergence.md
-      - server/follower-reads.md
-      - server/security.md
-      - server/securing.md
-      - server/members.md
-      - server/limits.md
-      - server/responses.md
-      - reference/case-files.md

@@ -1,4 +1,4 @@
-"""The application of docs/guides/kafka-application.md with the commonest mistake of all: its test finds it."""
+"""The application of docs/guides/applications.md with the commonest mistake of all: its test finds it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests import warm
 
-PAGE = Path(__file__).resolve().parents[2] / "docs/guides/kafka-application.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/guides/applications.md"
 COMMIT = "    if batch:\n        orders.commit(asynchronous=False)     # only what is done\n"
 
 

@@ -1,4 +1,4 @@
-"""docs/server/kafka.md lists the supported requests. `SEATRIAL_REWRITE=1` regenerates that table."""
+"""server/docs/kafka.md lists the supported requests. `SEATRIAL_REWRITE=1` regenerates that table."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from seatrial.server.kafka.protocol.primitives import ELEMENTS_MAX
 from seatrial.server.kafka.topic_configs import DYNAMIC_BROKER_CONFIGS, TOPIC_CONFIGS
 from seatrial.server.net.kafka_listener import ListenerLimits
 
-PAGE = Path(__file__).resolve().parents[2] / "docs/server/kafka.md"
+PAGE = Path(__file__).resolve().parents[2] / "src/seatrial/server/docs/kafka.md"
 BEGIN, END = "<!-- requests -->\n", "<!-- end -->\n"
 
 
@@ -34,7 +34,7 @@ def test_the_page_lists_the_requests_that_are_served() -> None:
 
 
 def test_the_page_names_settings_and_bounds_as_they_are() -> None:
-    page = PAGE.read_text() + (PAGE.parents[2] / "docs/server/limits.md").read_text()
+    page = PAGE.read_text() + PAGE.with_name("limits.md").read_text()
     settings = page.split("## Settings")[1].split("\n## ")[0]
     named = {line.split("`")[1] for line in settings.splitlines() if "| `" in line}
     assert named <= set(TOPIC_CONFIGS)

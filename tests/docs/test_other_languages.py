@@ -1,4 +1,4 @@
-"""Run the Kafka application examples in Go, JavaScript and Java (docs/guides/kafka-application.md)."""
+"""Run the Kafka application examples in Go, JavaScript and Java (docs/guides/applications.md)."""
 
 from __future__ import annotations
 

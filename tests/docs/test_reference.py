@@ -66,6 +66,7 @@ from seatrial.sim.zygote import Zygote
 from seatrial.text.names import registry
 
 REFERENCE = Path(__file__).resolve().parents[2] / "docs" / "reference"
+SERVER_PAGES = REFERENCE.parents[1] / "src/seatrial/server/docs"
 REGENERATE = "SEATRIAL_REWRITE=1 pytest tests/docs/test_reference.py"
 COMMON_USES = 3  # A page states a description once if at least this many commands or methods have it.
 ARGUMENT_LIST = re.compile(r"\*\*Args:\*\*\n\n((?:- .*\n?| {4}- .*\n?)+)")
@@ -93,6 +94,13 @@ TARGETS = {
 ROLES = {
     "leader:TOPIC/PARTITION": "The leader of a Kafka partition, as in `--faults kill:leader:orders/0`.",
     "coordinator:GROUP": "The coordinator of a Kafka consumer group. The `groups` workload's group is `trial`.",
+}
+EXIT_STATUSES = {
+    0: "[The verdict](../concepts/how-a-run-works.md#verdicts) is VALID, or a command without a verdict has succeeded.",
+    1: "The verdict is INVALID. No other failure gives this status.",
+    2: "The verdict is UNKNOWN, the command was interrupted, or a history or run directory is missing or unreadable.",
+    64: "An option or a file of settings is invalid.",
+    141: "The standard output was closed.",
 }
 VERDICT_KEYS = {
     "validity": "`VALID`, `INVALID` or `UNKNOWN`.",
@@ -191,9 +199,21 @@ def argparse_options(parser: argparse.ArgumentParser) -> dict[str, str]:
 def cli() -> Iterator[str]:
     yield "# Command line"
     yield (
-        "Every command accepts `--help`. See also the [exit statuses](../project/compatibility.md#exit-statuses) and "
-        "[repeated options](../project/compatibility.md#repeated-options)."
+        "Every command accepts `--help`. [The environment variables](environment.md) and [the JSON output](json.md) "
+        "have their own pages."
     )
+    yield "## Exit statuses"
+    yield table(("Status", "Meaning"), EXIT_STATUSES.items())
+    yield (
+        "`seatrial up -- COMMAND` exits with the status of the command if that fails, and otherwise with the verdict "
+        "of its final check."
+    )
+    yield "## Repeated options"
+    yield (
+        "The last value of a repeated option counts, with a notice. The values of `--faults`, `--workload` and "
+        "`--checker` are joined instead, unless the command rejects the result, as in `--faults all --faults none`."
+    )
+    yield from systems_sections()
     commands = command_line().commands
     uses = Counter(option for command in commands.values() for option in click_options(command).items())
     common = [option for option, count in uses.items() if count >= COMMON_USES]
@@ -208,7 +228,7 @@ def cli() -> Iterator[str]:
             )
             yield descriptions("Option", argparse_options(argument_parser()))
         elif name == "proxy":
-            yield "Run [the Toxiproxy-compatible proxy](proxy.md)."
+            yield "Run [the Toxiproxy-compatible proxy](control-api.md#the-toxiproxy-compatible-proxy)."
             yield descriptions("Option", argparse_options(proxy_parser()))
         else:
             yield inspect.cleandoc(command.help).replace("\b\n", "")
@@ -219,26 +239,23 @@ def cli() -> Iterator[str]:
                 yield f"[Common options](#common-options): {codes(shared)}."
 
 
-def pytest_plugin_page() -> Iterator[str]:
+def pytest_plugin_sections() -> Iterator[str]:
     parser = pytest.Parser(_ispytest=True)
     pytest_plugin.add_options(parser)
     options = parser.getgroup("seatrial").options
     marks = [line.partition("): ") for line in pytest_plugin.MARKS]
     fixtures = ("cluster", "history", "check", "free_port")
-    yield "# pytest options, marks and fixtures"
-    yield "[Test with pytest](../guides/pytest.md) is a guide to the plugin."
-    yield "## Options"
+    yield "## pytest options"
     yield descriptions("Option", {option.names()[0]: option.attrs().get("help", "") for option in options})
-    yield "## Marks"
+    yield "## pytest marks"
     yield descriptions("Mark", {f"@pytest.mark.{mark}{')' if text else ''}": text for mark, _, text in marks})
-    yield "## Fixtures"
+    yield "## pytest fixtures"
     yield descriptions(
         "Fixture", {name: first_paragraph(getattr(pytest_plugin, name)._get_wrapped_function()) for name in fixtures}
     )
 
 
-def systems_page() -> Iterator[str]:
-    yield "# Systems and environments"
+def systems_sections() -> Iterator[str]:
     yield "## Systems"
     yield "`--system` accepts these values."
     summaries = {shown_name(entry.name): entry.summary for entry in systems.systems()}
@@ -246,8 +263,6 @@ def systems_page() -> Iterator[str]:
     yield "## Environments"
     yield "`--env` selects [the environment](../index.md#environments)."
     yield descriptions("Environment", {name: environment.summary for name, environment in ENVIRONMENTS.items()})
-    yield "## System file"
-    yield "To test your own system, describe it in [a system file](system-file.md)."
 
 
 def entries(listed: Iterable[registry.Entry]) -> Iterator[str]:
@@ -259,10 +274,11 @@ def entries(listed: Iterable[registry.Entry]) -> Iterator[str]:
 
 
 def anomalies_page() -> Iterator[str]:
-    yield "# Anomalies"
+    yield "# Anomalies and labels"
     yield (
         "An anomaly is a kind of problem that Seatrial reports. `seatrial docs NAME` prints one of these entries, and "
-        "`seatrial list anomalies` prints one line for each. Your own checkers choose their own names."
+        "`seatrial list anomalies` prints one line for each. Your own checkers choose their own names. The "
+        "[verdicts and labels](#verdicts) of the summaries follow the anomalies."
     )
     yield from entries(registry.anomalies())
     yield "## Broken rules"
@@ -274,6 +290,7 @@ def anomalies_page() -> Iterator[str]:
         ("Rule", "What was observed", "The node that `seatrial debug` opens"),
         [(f"`{rule.name}`", rule.observed, rule.debugged) for rule in registry.rules()],
     )
+    yield from label_sections()
 
 
 def system_file_page() -> Iterator[str]:
@@ -286,9 +303,7 @@ def system_file_page() -> Iterator[str]:
     yield from entries(described_keys())
 
 
-def output_page() -> Iterator[str]:
-    yield "# The words of a summary"
-    yield "`seatrial docs WORD` prints one of these entries. [Anomalies](anomalies.md) have their own page."
+def label_sections() -> Iterator[str]:
     for section, labels in groupby(registry.labels(), lambda label: label.section):
         yield f"## {section}"
         yield table(("Word", "Meaning"), [(f"`{label.name}`", label.meaning) for label in labels])
@@ -310,8 +325,7 @@ def fenced(text: str, language: str) -> str:
     return re.sub(r"(?:(?<=\n\n)|\A)    .*(?:\n+    .*)*\n?", fence, text).rstrip()
 
 
-def workloads_page() -> Iterator[str]:
-    yield "# Workloads and checkers"
+def workload_sections() -> Iterator[str]:
     yield "## Workloads"
     yield "`--workload` takes a comma-separated list. Each workload runs its own checkers."
     yield descriptions("Workload", workloads.names())
@@ -352,7 +366,7 @@ def simulated(need: str) -> str:
 
 
 def faults_page() -> Iterator[str]:
-    yield "# Faults"
+    yield "# Faults and workloads"
     yield (
         "`--faults` takes a comma-separated list of `KIND` or `KIND:TARGET`. A [plan](../guides/inject-faults.md) can "
         "also change a fault's settings. The table gives each setting's default in parentheses, followed by any other "
@@ -396,6 +410,8 @@ def faults_page() -> Iterator[str]:
         ("`rule`", "Effect", "`value`"),
         [(f"`{name}`", rule.meaning, rule.value) for name, rule in RULES.items() if name not in restricted],
     )
+    yield from support()
+    yield from workload_sections()
 
 
 def support() -> Iterator[str]:
@@ -413,9 +429,9 @@ def support() -> Iterator[str]:
     for entry in faults.entries():
         rows.setdefault(tuple(commands(name, entry.needs) for name in ENVIRONMENTS), []).append(entry.name)
     explored = ["`explore`" if name == spec.ClusterSpec().environment else "no" for name in ENVIRONMENTS]
-    yield "# What works where"
+    yield "## What works where"
     yield (
-        "Each cell lists the commands that can inject these [faults](faults.md) in that "
+        "Each cell lists the commands that can inject these faults in that "
         "[environment](../index.md#environments). Some faults also need support from the system's driver or "
         "from the host. `seatrial doctor` checks the host."
     )
@@ -517,7 +533,7 @@ def fields_block(cls: type) -> str:
 def case_files() -> Iterator[str]:
     yield "# Case files"
     yield (
-        "A case file is a TOML file that describes one run of [`seatrial sim`](cli.md#seatrial-sim). "
+        "A case file is a TOML file that describes one run of `seatrial sim`. "
         "Omitted settings have the defaults shown here."
     )
     sections = {"Top level": case.Case, "`[network]`": case.Network, "`[disk]`": case.Disk, "`[raft]`": case.Raft}
@@ -643,7 +659,9 @@ def describe_module(title: str, module: ModuleType, introduction: str, **reachab
 
 def python_api() -> Iterator[str]:
     introduction = "Import these names from `seatrial.api` to [write your own components](../guides/own-model.md)."
-    return describe_module("Python API: extensions", api, introduction)
+    yield from describe_module("Python API: extensions and simulation", api, introduction)
+    title, *blocks = python_api_sim()
+    yield from (f"#{title}", *blocks)
 
 
 def python_api_scenario() -> Iterator[str]:
@@ -656,11 +674,12 @@ def python_api_scenario() -> Iterator[str]:
     clients = {"cluster.kv": KeyValue, "cluster.log()": Log, "cluster.members": Members, "cluster.traffic()": Traffic}
     history = {"history": HistoryHandle, "history.record()": Operation}
     title, introduction, *blocks = describe_module(
-        "Python API: test clusters", scenario, introduction, **clients, **history
+        "Python API: test clusters and pytest", scenario, introduction, **clients, **history
     )
     yield from (title, introduction)
     shortened = [IN_INTRODUCTION.sub("", block).rstrip().removesuffix("**Raises:**") for block in blocks]
     yield from with_common_arguments(shortened)
+    yield from pytest_plugin_sections()
 
 
 def with_common_arguments(blocks: list[str]) -> Iterator[str]:
@@ -684,44 +703,37 @@ def with_common_arguments(blocks: list[str]) -> Iterator[str]:
 
 def python_api_sim() -> Iterator[str]:
     introduction = "Import these names from `seatrial.sim` to [simulate a program](../guides/simulate-asyncio.md)."
-    return describe_module(
-        "Python API: simulation", sim, introduction, **{"network.link()": Link, "zygote.Zygote": Zygote}
-    )
+    return describe_module("Simulation", sim, introduction, **{"network.link()": Link, "zygote.Zygote": Zygote})
 
 
 PAGES: dict[str, Callable[[], Iterator[str]]] = {
     "cli": cli,
-    "pytest-plugin": pytest_plugin_page,
-    "systems": systems_page,
     "system-file": system_file_page,
     "anomalies": anomalies_page,
-    "output": output_page,
-    "workloads": workloads_page,
     "faults": faults_page,
-    "support": support,
     "histories": histories,
     "files": files,
     "case-files": case_files,
     "python-api": python_api,
     "python-api-scenario": python_api_scenario,
-    "python-api-sim": python_api_sim,
 }
 
 
 @pytest.mark.parametrize("name", PAGES)
 def test_the_page_is_current(name: str) -> None:
-    if name == "python-api-sim" and not world.__file__.endswith(".py"):
+    if name == "python-api" and not world.__file__.endswith(".py"):
         pytest.skip("the page is generated from docstrings, which mypyc drops")
     title, *blocks = PAGES[name]()
     text = "\n\n".join([title, f"<!-- Generated by: {REGENERATE} -->", *filter(None, blocks)]) + "\n"
-    page = REFERENCE / f"{name}.md"
+    page = (SERVER_PAGES if name == "case-files" else REFERENCE) / f"{name}.md"
     if os.environ.get("SEATRIAL_REWRITE"):
         page.write_text(text)
     assert page.read_text() == text, f"run: {REGENERATE}"
 
 
-def test_the_outcomes_page_lists_every_response_that_is_a_definite_failure() -> None:
-    rows = {line.split(" | ")[0]: line for line in (REFERENCE / "outcomes.md").read_text().splitlines()}
+def test_the_guide_to_clients_lists_every_response_that_is_a_definite_failure() -> None:
+    page = REFERENCE.parent / "guides/connect-a-client.md"
+    rows = {line.split(" | ")[0]: line for line in page.read_text().splitlines()}
     for client, failures in (
         ("| `kv`, Seatrial's HTTP API", http_outcomes.REFUSALS),
         ("| `log`, `groups`: plain producers", outcomes.REFUSED_BEFORE_APPEND.values()),

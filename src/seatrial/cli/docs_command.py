@@ -24,6 +24,7 @@ SOURCE_PAGES: Final = {
     "server/simulation": "simtest/README.md",
     "server/transport": "server/transport/README.md",
 }
+SERVER_PAGES: Final = "server/docs"  # a directory with its further pages
 PARTS: Final = (".", "start", "guides", "concepts", "reference", "project", "server")
 # The pages that are read in this order. The others are independent, and are listed by name.
 FIRST_PAGES: Final = ("index", "install", "tutorial", "describe", "search", "debug-and-verify", "ci")
@@ -35,6 +36,7 @@ def _pages() -> dict[str, Path]:
     paths = [path for part in PARTS for path in sorted((root / part).glob("*.md"))]
     paths.sort(key=lambda path: FIRST_PAGES.index(path.stem) if path.stem in FIRST_PAGES else len(FIRST_PAGES))
     pages = {path.relative_to(root).with_suffix("").as_posix(): path for path in paths}
+    pages |= {f"server/{path.stem}": path for path in sorted((PACKAGE / SERVER_PAGES).glob("*.md"))}
     pages |= {name: PACKAGE / path for name, path in SOURCE_PAGES.items()}
     pages["changelog"] = shipped("CHANGELOG.md")
     return pages | {name: shipped(path) for name, path in TEST_LISTS.items()}

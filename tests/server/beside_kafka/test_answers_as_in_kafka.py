@@ -24,7 +24,7 @@ from client_brokers import started_brokers
 from conversation import Conversation
 from real_broker import apache_kafka, lacking
 
-PAGE: Final = Path(__file__).parents[3] / "docs/server/responses.md"
+PAGE: Final = Path(__file__).parents[3] / "src/seatrial/server/docs/responses.md"
 REASON = lacking()
 DIALOGUES: Final = (
     *(produced, idempotent, fetched, positions),

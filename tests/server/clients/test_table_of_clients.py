@@ -1,4 +1,4 @@
-"""docs/server/clients.md is generated. `SEATRIAL_REWRITE=1 pytest tests/server/clients` regenerates it."""
+"""server/docs/clients.md is generated. `SEATRIAL_REWRITE=1 pytest tests/server/clients` regenerates it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from client_under_test import Profile
 from console_tools import TOOL_CLAIMS
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGE = ROOT / "docs/server/clients.md"
+PAGE = ROOT / "src/seatrial/server/docs/clients.md"
 FETCH = ROOT / "scripts" / "fetch-kafka-clients.sh"
 PROFILES = (
     confluent_client.PROFILE,
@@ -115,7 +115,7 @@ def test_the_page_of_clients_says_what_is_tried() -> None:
     made = page()
     if os.environ.get("SEATRIAL_REWRITE"):
         PAGE.write_text(made)
-    assert PAGE.read_text() == made, "docs/server/clients.md is behind: SEATRIAL_REWRITE=1 pytest tests/server/clients"
+    assert PAGE.read_text() == made, "clients.md is behind: SEATRIAL_REWRITE=1 pytest tests/server/clients"
 
 
 @pytest.mark.parametrize(
