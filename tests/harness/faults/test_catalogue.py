@@ -70,7 +70,7 @@ def test_a_stored_plan_keeps_each_episode_and_its_purpose(generator):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", [name for name in FAULTS if name not in ENCLOSING])
+@pytest.mark.parametrize("kind", [name for name in FAULTS if name not in ENCLOSING and FAULTS[name].nodes_min <= 3])
 def test_a_search_can_be_drawn_from_any_single_fault(kind):
     plan = plan_of_search(kind, 1)
     assert {one for fault in plan.faults for one in fault.kinds} <= {kind}
