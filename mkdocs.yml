@@ -34,59 +34,59 @@ validation:
 
 nav:
   - Overview: index.md
-  - Stress your tests: guides/stress.md
-  - Test runners under stress: guides/test-runners.md
-  - Search your cluster:
+  - Start:
+      - start/install.md
+      - start/supported.md
       - start/tutorial.md
+  - Stress your tests:
+      - guides/stress.md
+      - guides/test-runners.md
+  - Search your cluster:
       - start/describe.md
       - start/search.md
       - start/debug-and-verify.md
   - Start a cluster in a test:
-      - guides/go.md
-      - guides/rust-tests.md
+      - guides/go-and-rust.md
       - guides/pytest.md
-  - Install and run:
-      - start/install.md
+  - Operate:
       - start/ci.md
       - start/troubleshooting.md
-  - How to:
+  - Test more of your cluster:
       - guides/connect-a-client.md
       - guides/write-a-driver.md
       - guides/operations.md
       - guides/recordings.md
       - guides/own-model.md
       - guides/inject-faults.md
-      - guides/long-searches.md
       - guides/message-filters.md
       - guides/named-systems.md
       - guides/containers.md
       - guides/maelstrom.md
+  - Other tools:
       - guides/explore.md
       - guides/applications.md
-      - guides/simulate-asyncio.md
       - guides/check-history.md
+      - guides/simulate-asyncio.md
+      - server/running.md
   - Understand:
       - concepts/how-a-run-works.md
       - concepts/fault-reach.md
+      - concepts/engine.md
       - concepts/finds-and-misses.md
-      - project/performance.md
+      - reference/known-bugs.md
   - Reference:
       - reference/cli.md
       - reference/system-file.md
       - reference/anomalies.md
       - reference/checklist.md
+      - reference/episodes.md
+      - reference/faults.md
+      - reference/files.md
       - reference/json.md
       - reference/environment.md
-      - reference/signatures.md
-      - reference/faults.md
-      - reference/episodes.md
       - reference/histories.md
-      - reference/files.md
       - reference/python-api.md
       - reference/python-api-scenario.md
       - reference/control-api.md
-      - reference/known-bugs.md
       - project/compatibility.md
       - reference/glossary.md
-  - Built-in server:
-      - server/running.md

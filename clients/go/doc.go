@@ -14,7 +14,7 @@
 //	}
 //
 // The package runs the program seatrial, which must be on the PATH or be named by the variable SEATRIAL_BIN. The
-// command `seatrial docs go` prints the guide.
+// command `seatrial docs go-and-rust` prints the guide.
 //
 // # Errors
 //

@@ -95,7 +95,7 @@ def test_the_rust_code_is_clean():
 
 @languages
 def test_the_guide_works_in_a_new_project_and_the_system_is_built_once(tmp_path, language):
-    page = (ROOT / "docs/guides" / {"go": "go.md", "rust": "rust-tests.md"}[language]).read_text()
+    page = (ROOT / "docs/guides/go-and-rust.md").read_text()
     test = re.search(rf"(?s)```{language}\n(.*?)```", page)[1]
     system = (ROOT / "examples/raft/raftkv.toml").read_text().replace('install = "', 'install = "echo >> builds; ')
     shutil.copy(ROOT / "examples/raft/raftkv.c", tmp_path)
@@ -107,7 +107,7 @@ def test_the_guide_works_in_a_new_project_and_the_system_is_built_once(tmp_path,
         path.write_text(test)
     create = {"go": "go mod init example.com/store", "rust": "cargo init --lib --vcs none --name store"}[language]
     run(language, create, tmp_path)
-    command, printed = re.search(r"(?s)\$ (seatrial library .*?)\n(.*?)```", page).groups()
+    command, printed = re.search(rf"(?s)\$ (seatrial library {language}.*?)\n(.*?)```", page).groups()
     assert run(language, command, tmp_path) == printed
     if language == "rust":
         run(language, printed.splitlines()[-1], tmp_path)
@@ -122,7 +122,7 @@ def test_the_users_of_a_module_that_follows_the_guide_can_install_it_and_tidy_th
     for directory in (module / "cmd/store", versions, user):
         directory.mkdir(parents=True)
     run("go", "go mod init example.com/store && seatrial library go --package", module)
-    test = re.search(r"(?s)```go\n(.*?)```", (ROOT / "docs/guides/go.md").read_text())[1]
+    test = re.search(r"(?s)```go\n(.*?)```", (ROOT / "docs/guides/go-and-rust.md").read_text())[1]
     (module / "store_test.go").write_text(test.replace("package clustertest", "package store"))
     (module / "store.go").write_text("package store\nconst X = 1\n")
     (module / "cmd/store/main.go").write_text("package main\nfunc main() {}\n")

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs/guides/rust-tests.md").read_text().partition("## An example on openraft")[2]
+PAGE = (ROOT / "docs/guides/go-and-rust.md").read_text().partition("## An example on openraft")[2]
 ENVIRONMENT = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
 COMMANDS = re.findall(r"^\$ (.*)$", PAGE, flags=re.MULTILINE)
 

@@ -17,7 +17,7 @@
 //! ```
 //!
 //! The crate runs the program `seatrial`, which must be on the `PATH` or be named by the variable `SEATRIAL_BIN`. The
-//! command `seatrial docs rust-tests` prints the guide.
+//! command `seatrial docs go-and-rust` prints the guide.
 //!
 //! # The end of a test
 //!

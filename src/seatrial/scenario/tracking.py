@@ -3,6 +3,18 @@
 Tracking puts the nodes under a seccomp filter from their start. That forbids setuid programs, and lets a signal whose
 handler lacks SA_RESTART interrupt a file call. A guard prevents the latter (`signal_guard`), but it lets even ignored
 signals interrupt other calls. A node that this disturbs fails its test, with a message that names the option.
+
+The handlers of shells need no guard, nor do those that Node.js and the JVM always have. A handler for SIGTERM, SIGINT
+or SIGQUIT counts only when a test stops the node. A guarded process can notice these differences:
+
+- Much more than 10,000 signals per second leave it no time to work.
+- An interrupted transfer on a socket or a pipe can return fewer bytes. The fault `stall-output` has that effect on
+  every thread.
+- An interrupted wait is repeated, so it can take twice its timeout. It still fails with EINTR if it sets a signal mask,
+  if it is a timed wait of io_uring, after SIGCONT, or if another thread happens to take the signal.
+
+A process cannot be guarded if it already has a tracer. With `kernel.yama.ptrace_scope = 1`, neither can one that
+another process of the node has started. None is guarded on a host that cannot attach the filter to a running process.
 """
 
 from __future__ import annotations

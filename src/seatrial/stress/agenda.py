@@ -5,6 +5,11 @@ each concurrent one, and the follow-up of each failure. Only the time limit ends
 `Settings.further_work_ends_s`.
 
 With `fails_fast`, a failure is followed up at once, and only its own case gets further schedules meanwhile.
+
+Cheap tests go first. Without a time limit, each cheap concurrent test gets eight schedules before the costly tests get
+their first. In the end, all tests, subtests and whole programs take turns, and one whose schedules cost four times as
+much gets half as many. A test gets no further schedules once it has skipped itself, has met a limit of the engine, or
+is known to fail always.
 """
 
 from __future__ import annotations

@@ -1,6 +1,17 @@
 """The runs that ask why a failure has occurred. Each control changes one thing about the failed run.
 
 A control only adds runs to the record. `observations` derives its result from them.
+
+- Schedules without holds run if the test has not yet passed in one. If one passes, the failure is the test's own.
+- Native runs follow if all of those have failed, or would take much longer. If they pass, the engine may be the cause,
+  and the test is UNKNOWN. A report of a data race needs none. A native run confirms a hang if it lasts ten seconds
+  longer than the other schedules suggest, or if all threads are seen to wait for each other.
+- The whole program runs natively if the test has failed natively alone, or if only the whole program has failed. A test
+  that fails alone but passes there needs its neighbours. A failure of every schedule of the whole program counts only
+  if this run fails too.
+- New seeds run with and without the shrunk holds, which are reported only if they at least double the failures.
+- If a subtest has failed alone, its whole test runs with the same holds. The failure counts only if it recurs there,
+  because a subtest that runs alone may lack something that an earlier one provides.
 """
 
 from __future__ import annotations

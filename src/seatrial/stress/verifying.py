@@ -3,6 +3,20 @@
 It runs the stored schedule on today's files, measures the rate of the failure on the stored program with today's
 variables, and then runs as many new schedules of today's build as that rate calls for. Some further ones hold where the
 stored one did.
+
+It runs the stored program until it has failed seven times, and today's build about twice as long, or longer if the
+finding's own counts show a lower rate. Both get the variables of the shell, except that the stored program keeps its
+`PATH`, `LD_LIBRARY_PATH`, `HOME` and `TMPDIR`. If the variables have changed and the stored program passes at least 500
+schedules in a row, the answer is CANNOT TELL.
+
+A variable can also change only the build. If any has changed, it therefore builds the tests of `go test` or Cargo a
+second time with the stored values, and FIXED needs both programs to be identical. If those values are missing, as on
+another host, it cannot make this comparison.
+
+It uses the finding's own counts if the bundle is missing, if the stored program never passes, or if the bundle is from
+another user or host and `--allow-code` is not given. Those counts overstate the rate of a rare failure. They cannot
+show that a changed variable hides it, so if the stored program cannot be run, FIXED needs unchanged variables. That
+requires the private state of the user who has stored the failure.
 """
 
 from __future__ import annotations

@@ -5,6 +5,11 @@ Seatrial does not know the TTL, and leaving such objects out would hide every bu
 as a *suspicion*. After the last fault, a twin gets the same changes, and is read until it is as old as the original
 was. All suspicions share this one wait.
 
+A field that counts down, such as a remaining TTL, must not grow, and a list whose rows expire must not gain rows or
+values. The run is UNKNOWN if no twin can imitate a changed object, for example because the system is full. It is also
+UNKNOWN if one node lacks data that then expires on the others, or if an object is unreadable until it expires, unless a
+node was still catching up on other objects.
+
 Invariant: the mark excuses only what a twin of the object has lost too, without a fault and at the same age.
 """
 

@@ -3,6 +3,8 @@
 The whole answer is compared if every object is *steady*: it cannot have changed in between. Otherwise, only the names
 of the steady objects are, and if no change was sent, also their entries and their order. An object that may expire must
 keep its name and its place while it exists. One of which only some fields are volatile must at least still be named.
+
+An answer that lists no objects, such as a total, cannot be compared once any object is unsteady.
 """
 
 from __future__ import annotations

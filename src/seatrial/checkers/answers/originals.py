@@ -1,4 +1,8 @@
-"""Decides which objects a twin can imitate, and which of their changes have an uncertain effect."""
+"""Decides which objects a twin can imitate, and which of their changes have an uncertain effect.
+
+If two changes overlapped, if faults left more than three in doubt, or if one of those is marked `atomic = false`, the
+object is only checked for not having been wiped out.
+"""
 
 from __future__ import annotations
 

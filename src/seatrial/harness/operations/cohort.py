@@ -1,6 +1,22 @@
 """Decides which objects share a fault, and which changes each of them gets. `cohort_sender` sends those.
 
 Each episode adds new objects, which live through a few episodes. Their changes are drawn, or come from a script.
+
+A change that the healthy cluster leaves in doubt may take effect at any time. The cohort therefore adds a new object
+that gets the other changes, and must survive the fault. No changes of an object that may expire overlap, because a twin
+could not repeat their order.
+
+A cohort waits for the nodes to recover and agree, and otherwise only at these moments:
+
+- Before it reads a changed object, it waits for the read's `settles_within`, or 0.25 s. `queue_wait` has the wait after
+  a change that was answered with 202.
+- After a new difference, it waits for the age of the youngest object that has it, and at least 2 s. A twin must not
+  show the same difference without a fault, as it would after an undeclared expiry.
+- If an object has changed after a change that `expires`, it ends by waiting until a twin is 2 s older than that object.
+  If no twin accepts the same changes, it tries twice more.
+- A search's first cohort begins by waiting 1 s, because a fault could destroy data before any read has shown it. It
+  ends by waiting 8 s if a field was always empty or 0, or if all objects gave the same answers, because that data may
+  show even later. Both waits also apply to a cohort that the user runs, unless every read declares `settles_within`.
 """
 
 from __future__ import annotations

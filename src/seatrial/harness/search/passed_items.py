@@ -1,5 +1,8 @@
 """Finds the items that a resumed search need not run again.
 
+Under the engine, every file that the earlier trials opened is compared. On real processes, only the files that the
+command names are known, so passes are kept only for a compiled program, or a Python script without installed packages.
+
 Invariant: a pass is kept only if the settings, Seatrial and every file that the passing runs used are the same.
 """
 

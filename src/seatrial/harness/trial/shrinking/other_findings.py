@@ -3,6 +3,10 @@
 Such a run neither passes nor fails. But a wrong fix may leave the bug in the shape of another finding. If all of the
 bug is left, no more runs pass than before. If a part is left, that finding has become more frequent.
 
+The answer is `cannot tell` if nearly every run of the script meets the other finding, if it has become clearly more
+frequent, or if hardly more runs pass than before. The same holds if it does the same harm and the variations meet it
+clearly more often, because the fix may cover only the script.
+
 Invariant: while the runs suggest either of these, the builds get further runs. If they cannot, the doubt is reported.
 """
 
