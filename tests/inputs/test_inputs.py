@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
+
 import pytest
 
 from seatrial.inputs.durations import format_ms, seconds
@@ -131,3 +135,24 @@ def test_the_libraries_of_a_client_omit_its_neighbors_and_the_standard_library(t
     (tmp_path / "client.py").write_text("import grpc, json, seatrial.api\nfrom stubs import kv_pb2\n")
     libraries = imported_libraries([tmp_path / "client.py"])
     assert libraries == ["google", "google.protobuf", "google.protobuf.descriptor", "grpc"]
+
+
+GRPC_CLIENT = """
+import os
+import grpc
+
+channel = grpc.insecure_channel("127.0.0.1:1")
+if not (child := os.fork()):
+    os._exit(len(os.listdir("/proc/self/task")))
+threads_of_fork = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+result = threads_of_fork, "GRPC_ENABLE_FORK_SUPPORT" in os.environ
+"""
+
+
+@pytest.mark.slow
+def test_a_clients_grpc_library_starts_no_thread_in_a_fork(tmp_path):
+    (tmp_path / "client.py").write_text(GRPC_CLIENT)
+    script = "from seatrial.inputs.plugins import find; print(find('client.py:result'))"
+    environment = {name: text for name, text in os.environ.items() if not name.startswith("GRPC_")}
+    output = subprocess.check_output([sys.executable, "-c", script], cwd=tmp_path, env=environment, timeout=100)
+    assert output == b"(1, False)\n"

@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 import importlib
 import importlib.util
+import os
 import re
 import sys
 import traceback
@@ -25,6 +26,7 @@ from seatrial.inputs.suggestions import unknown_name_message
 # A name that begins with "exec:" or "maelstrom:" is a command.
 COMPOSE_SUFFIXES = (".yaml", ".yml")
 SYSTEM_SUFFIXES = (".toml", *COMPOSE_SUFFIXES)
+GRPC_FORK_SUPPORT: Final = "GRPC_ENABLE_FORK_SUPPORT"
 _REFERENCE: Final = re.compile(
     r"(?!exec:|maelstrom:)(?P<source>.+?\.py|\w+(?:\.\w+)*):(?P<name>[A-Za-z_]\w*)(?::(?P<rest>.*))?"
 )
@@ -80,10 +82,20 @@ def find(reference: str) -> object:
         allowed, hint = restriction
         if reference not in allowed:
             raise CodeNotAllowed(f"{reference} is user code and was not loaded: {hint}")
+    _disable_grpc_fork_handlers()
     module = _file(Path(source)) if source.endswith(".py") else _module(source)
     if not hasattr(module, name):
         raise BadExtension(f"{source}: {unknown_name_message('name', name, _own_names(module))}")
     return getattr(module, name)
+
+
+def _disable_grpc_fork_handlers() -> None:
+    """Keep grpcio from starting threads in the fork that becomes a node, where they can abort it like a crash.
+
+    The variable is not added to `os.environ`, so the nodes do not inherit it.
+    """
+    if GRPC_FORK_SUPPORT not in os.environ:
+        os.putenv(GRPC_FORK_SUPPORT, "0")
 
 
 def suffix_of(name: str | Path) -> str:
