@@ -50,7 +50,7 @@ def test_the_list_begins_with_the_main_path_and_has_the_steps_of_an_upgrade(caps
     listed = [line.split()[0] for line in capsys.readouterr().out.splitlines()]
     assert listed[3:7] == ["start/describe", "start/search", "start/debug-and-verify", "start/ci"]
     assert docs_command("changelog") == 0
-    assert "### Upgrading to 0.6.0" in capsys.readouterr().out
+    assert "## Upgrading from an earlier release" in capsys.readouterr().out
 
 
 def test_the_built_in_systems_are_copied_as_ordinary_files(tmp_path: Path) -> None:
