@@ -86,8 +86,8 @@ class SystemClient:
         kind = (await self.prepare()).kind
         if operation in METHODS and kind is not None and not hasattr(kind, operation):
             raise NotSupported(
-                f"the client of {self._cluster.system} has no method {operation}; that needs a client in code, "
-                "which `seatrial docs connect-a-client` describes"
+                f"the client of {self._cluster.system} has no method {operation}; "
+                "`seatrial docs connect-a-client` describes how to add one"
             )
 
     async def perform(self, request: Request, node: int, seconds: float) -> Completion:
