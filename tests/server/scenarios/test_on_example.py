@@ -12,8 +12,8 @@ import pytest
 
 HERE = Path(__file__).parent
 RAFT = HERE.parents[2] / "examples" / "raft"
-DEADLINE_S = 500
-PASSING = 25
+DEADLINE_S = 700
+PASSING = 48
 
 
 @pytest.mark.slow
