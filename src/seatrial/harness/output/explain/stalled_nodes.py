@@ -27,7 +27,11 @@ def stalled_nodes(
     end_ns = problem.time_ns if problem.signature.anomaly == MAJORITY_STALLS and problem.time_ns else math.inf
     samples = [sample for sample in evidence.statuses if sample.time_ns < end_ns]
     sentences = []
+    removed = evidence.members_at(end_ns).removed
     for node in evidence.nodes:
+        if node in removed:
+            sentences.append(f"node {node}: removed from the members")
+            continue
         hits = [span for span in spans if node in span.injected.targets and span.begin_ns < end_ns]
         active = [f"under the fault '{span.injected.description}'" for span in hits if span.end_ns >= end_ns]
         state = _state([sample for sample in samples if sample.node == node], is_under_fault=bool(active))

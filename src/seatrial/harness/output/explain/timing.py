@@ -162,7 +162,8 @@ def crashes_between_states(anomaly: Anomaly, evidence: Evidence) -> set[str]:
     crashes = (span for span in spans_of(evidence.faults) if span.is_crash)
     between = [span for span in crashes if anomaly.detail["earlier_ns"] <= span.begin_ns <= (anomaly.time_ns or 0)]
     crashed = {node for span in between for node in span.injected.targets}
-    return {span.kind for span in between} if 2 * len(crashed) > len(evidence.nodes) else set()
+    has_hit_majority = evidence.members_at(anomaly.time_ns or 0).is_majority(crashed)
+    return {span.kind for span in between} if has_hit_majority else set()
 
 
 def _interval_of(anomaly: Anomaly, evidence: Evidence, spans: Sequence[FaultSpan]) -> tuple[float, float] | None:

@@ -248,6 +248,8 @@ class Inquiry:
         times = value.subject.write.sent_ns, value.promise.end_ns
         if any(span.injected.has(Trait.ERASES_DATA) and span.overlaps(*times) for span in self.faults):
             yield f"a node was being replaced, {unknown}"
+        if any(span.injected.has(Trait.CHANGES_MEMBERS) and span.begin_ns < value.miss.end_ns for span in self.faults):
+            yield f"the members had changed, {unknown}"
         storing = {copy.node for write in self._registers.operations for copy in disks.certain(write)}
         hit = {node for span in self.faults for node in span.injected.targets if span.begin_ns < times[0]}
         if witnesses := sorted(set(self.nodes) - storing - hit):
