@@ -38,7 +38,7 @@ from seatrial.harness.drivers.own_server import OwnDriver
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.faults.plan import PlannedFault
-from seatrial.harness.faults.rounds import Pivot, Restarted, Round, Rounds, Shape
+from seatrial.harness.faults.rounds import Change, Pivot, Restarted, Round, Rounds, Shape
 from seatrial.harness.faults.storm import Aim, Reaction, Step, Storm
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import Trigger
@@ -509,7 +509,7 @@ def files() -> Iterator[str]:
     yield "### Round"
     yield markdown(inspect.getdoc(Round) or "")
     yield fields_block(Round)
-    for choice in (Shape, Pivot, Restarted):
+    for choice in (Shape, Pivot, Restarted, Change):
         yield inspect.getdoc(choice) or ""
         yield fields_block(choice)
     yield "## Run directory"

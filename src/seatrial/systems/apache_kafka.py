@@ -9,6 +9,7 @@ import json
 import re
 import shlex
 import struct
+import sys
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -65,6 +66,7 @@ class Kafka(Driver):
         "authorizer.class.name": (None, "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         SASL: (None, None, "PLAIN"),
     }
+    members_min = sys.maxsize  # Only its controller is removed, and the partitions keep their replicas on its broker.
     options_for = {"membership": {KRAFT_VERSION: "1"}}
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:

@@ -6,6 +6,7 @@ seatrial run --system mongodb --workload set --option w=1 --faults partition:lea
 import asyncio
 import re
 import struct
+import sys
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from typing import Any
@@ -180,6 +181,7 @@ class MongoDb(Driver):
     default_workloads = ("kv", "set")
     maintenance = ("fsync",)
     members = 3  # the size of the replica set, which `start` updates
+    members_min = sys.maxsize  # Lasting removals are untested with this driver.
     tunables = {"replBatchLimitOperations": (None, 5)}
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:

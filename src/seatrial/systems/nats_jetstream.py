@@ -110,6 +110,7 @@ class Nats(Driver):
     clients = {"kv": Registers, "stream": Stream, "queue": Queue, "operations": StreamChanges}
     default_workloads = ("kv", "set")
     search_workloads = ("stream", "queue")
+    removed_nodes = "stopped"  # A restart would give it a new name, under which it joins by itself.
     survives_disk_loss = True
     failover_time = 8
     leaders_share_terms = False

@@ -6,6 +6,7 @@ seatrial run --system patroni --workload set --option synchronous_mode=off --fau
 import json
 import os
 import shutil
+import sys
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
@@ -46,6 +47,8 @@ class Patroni(Postgres):
     ports = {"peer": 5432, "rest": 8008}
     links = "per_destination"  # The nodes publish their addresses in etcd.
     majority_serves = True  # It fails over, unlike plain PostgreSQL.
+    removed_nodes = "stopped"  # A standby leaves the cluster by stopping.
+    members_min = sys.maxsize  # Lasting removals are untested with this driver.
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         asked = str((options or {}).get("ttl", ""))

@@ -5,6 +5,7 @@ seatrial run --system rabbitmq --faults kill,partition
 
 import asyncio
 import re
+import sys
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import closing
 from typing import Any
@@ -153,6 +154,8 @@ class RabbitMq(Driver):
     rolls_back = True  # A queue's process can restart within its node, and then applies its log again.
     restart_after_disk_errors = True  # After a failed log write, the queue's replica stays down.
     restart_needs_all_nodes = True  # After all nodes have crashed, Mnesia waits for each of them.
+    removed_nodes = "stopped"
+    members_min = sys.maxsize  # Lasting removals are untested with this driver.
     explore_options = {"raft.wal_max_size_bytes": 10_000, "raft.segment_max_entries": 16}
     tunables = {"raft.wal_max_size_bytes": (None, 200_000), "raft.segment_max_entries": (None, 256)}
 

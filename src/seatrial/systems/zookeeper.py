@@ -6,6 +6,7 @@ seatrial run --system zookeeper --faults kill,partition
 import asyncio
 import logging
 import re
+import sys
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from typing import Any
@@ -114,6 +115,7 @@ class ZooKeeper(Driver):
         SASL: (None, None, True),
         "extendedTypesEnabled": (None, "true", "true"),  # allows znodes with a TTL
     }
+    members_min = sys.maxsize  # Lasting removals are untested with this driver.
     options_for = {"membership": {RECONFIG: "true"}}
     log_events = dict.fromkeys(("snapshot-transfer", "snapshot-installed"), "Getting a snapshot from leader")
 

@@ -157,7 +157,7 @@ class AddMember(Fault):
 
 def members_min_of(driver: Driver, nodes: int) -> int:
     """Return the fewest members that a lasting removal leaves. Emptied nodes then never are a majority of all."""
-    return max(driver.members_min, majority_of(nodes))
+    return min(nodes, max(driver.members_min, majority_of(nodes)))
 
 
 def _only(nodes: tuple[int, ...], fault: str) -> int:
