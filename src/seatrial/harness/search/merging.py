@@ -23,7 +23,6 @@ from seatrial.harness.search.record.directory import run_in
 from seatrial.harness.search.record.journal import (
     FORMAT,
     JOURNAL,
-    PARTS,
     Decided,
     Ended,
     Journal,
@@ -33,6 +32,7 @@ from seatrial.harness.search.record.journal import (
     Studied,
     journals_in,
     own_journals,
+    place_of_part,
 )
 from seatrial.harness.search.record.memory import MEMORY, Memory
 from seatrial.harness.search.resuming import copy_journals, counted_once, latest_of, replayed, totals_of
@@ -51,7 +51,8 @@ def journals_to_merge(directories: Sequence[Path]) -> list[Journal]:
             raise BadTrial(f"{directory} is not a directory")
         if not (journals := own_journals(directory)):
             raise BadTrial(f"{directory} has no {JOURNAL}; only the directory of a search that wrote one can be merged")
-        by_id |= {journal.began.id: journal for journal in journals}
+        for journal in journals:
+            by_id.setdefault(journal.began.id, journal)
     systems = sorted({_system_of(journal) for journal in by_id.values()})
     if len(systems) > 1:
         raise BadTrial(f"the searches tested different systems: {'; '.join(systems)}")
@@ -98,11 +99,9 @@ def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
     sources: dict[Path, Path] = {}
     counted: set[bytes] = set()
     merged = campaign.findings
-    for journal in journals:
+    for number, journal in enumerate(journals):
         campaign.findings = FindingSet(merged.stored)  # Each search has kept only the runs of its own findings.
-        part = JournalWriter(
-            [root / PARTS / f"{journal.began.id}.jsonl"], structs.replace(journal.began, format=FORMAT)
-        )
+        part = JournalWriter([place_of_part(root, number)], structs.replace(journal.began, format=FORMAT))
         for record in _moved(journal, root, sources):
             part.append(record)
             if isinstance(record, Ran):

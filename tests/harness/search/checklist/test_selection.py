@@ -65,6 +65,17 @@ def test_shards_share_no_work_and_merge_to_the_whole_search_even_in_steps(rule, 
         assert (result.trials, result.shard) == (at_once.trials, None)
 
 
+@pytest.mark.parametrize("order", ["12", "21"])
+def test_a_further_merge_chooses_the_run_that_the_first_has_kept(order, tmp_path):
+    for name in "12":
+        search_in(tmp_path / name, with_status(loses_after_kill), runs=2)
+    first = merged(tmp_path / "a", *(tmp_path / name for name in order))
+    again = merged(tmp_path / "b", tmp_path / "a")
+    for result, root in ((first, "a"), (again, "b")):
+        (finding,) = result.findings
+        assert (tmp_path / root / finding.run_directory).is_dir()
+
+
 def test_a_shard_that_was_unknown_stays_so_in_every_merge(tmp_path):
     search_in(tmp_path / "1", with_status(), shard="1/2", budget_s=6)
     search_in(tmp_path / "2", with_status(), shard="2/2", budget_s=3, limit_s=3)

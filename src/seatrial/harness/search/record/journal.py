@@ -1,7 +1,7 @@
 """journal.jsonl: the results of one search, in order. Its summary, its page and its findings follow from them.
 
 A directory also has copies of the journals of the searches that it continues, or that continue it, as
-journals/ID.jsonl. The result of a merge has those of the searches that it combines, as parts/ID.jsonl.
+journals/ID.jsonl. The result of a merge has those of the searches that it combines, as parts/NUMBER.jsonl.
 
 Invariant: a record is in the journal before anything depends on it. Only the last line can be incomplete.
 """
@@ -335,6 +335,11 @@ def _complete_lines(path: Path) -> Iterator[bytes]:
 
 def place_of_copy(root: Path, began: Began) -> Path:
     return root / OTHERS / f"{began.id}.jsonl"
+
+
+def place_of_part(root: Path, number: int) -> Path:
+    """Return a path that sorts by `number`. A further merge needs this order to choose the runs that were kept."""
+    return root / PARTS / f"{number:06}.jsonl"
 
 
 def own_journals(root: Path) -> list[Journal]:
