@@ -172,7 +172,7 @@ def test_failing_fast_does_not_wait_for_the_checklist(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("width", [1, 3])
 def test_failing_fast_ends_the_search_once_its_first_finding_is_explained(width, tmp_path):
-    pool = SimulatedPool(loses_after_kill, width)
+    pool = test_items.pool_of(loses_after_kill, width=width)  # An item without evidence would keep its run.
     result = search_in(tmp_path / "a", pool, budget_s=3600, fails_fast=True)
     (finding,) = result.findings
     assert (result.validity, result.reason, finding.is_minimal, finding.reproduction.runs) == ("INVALID", "", True, 4)

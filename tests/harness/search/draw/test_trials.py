@@ -9,6 +9,7 @@ from tests.harness.search.drawn import ETCD, episodes_in
 from seatrial.env import Rng
 from seatrial.harness.faults import registry
 from seatrial.harness.faults.catalogue import GENERATORS
+from seatrial.harness.faults.generators import endings, member_changes
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.trial.settings.facts import Fact, Topic
@@ -16,6 +17,7 @@ from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.trial.settings.prepared import Prepared
 
 pytestmark = pytest.mark.slow
+ADDED = {endings.PURPOSE, member_changes.PURPOSE}  # These are episodes of their own only if they cannot join another.
 
 
 @pytest.fixture(scope="module")
@@ -44,15 +46,19 @@ def test_every_fault_and_size_gives_valid_trials_or_is_rejected_at_once(environm
 
 
 def test_the_first_trials_have_every_kind_of_episode_and_the_second_five_nodes_and_large_values(trials):
-    assert {episode.purpose for episode in episodes_in(trials)} == {one.purpose for one in GENERATORS}
+    assert {episode.purpose for episode in episodes_in(trials)} == {one.purpose for one in GENERATORS} | ADDED
     assert [trial.nodes for trial in trials[:3]] == [3, 5, 1]
     assert [bool(trial.value_size) for trial in trials[:3]] == [False, True, False]
+
+
+def mean_episodes(space, count=4):
+    return sum(episode.purpose not in ADDED for episode in episodes_in(map(space.trial, range(count)))) / count
 
 
 def test_trials_are_small_unless_the_user_counts_them_or_a_start_is_expensive():
     timed = Space.of(ETCD | {"seed": 0})
     counted, on_processes = replace(timed, counts_trials=True), Space.of(ETCD | {"environment": "local", "seed": 0})
-    small, medium, large = (len(episodes_in([space.trial(0)])) for space in (timed, on_processes, counted))
+    small, medium, large = map(mean_episodes, (timed, on_processes, counted))
     assert small <= 4 < medium < large
 
 
