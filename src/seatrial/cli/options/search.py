@@ -15,9 +15,13 @@ from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary,
 from seatrial.stress.directories import is_of_stress
 
 if TYPE_CHECKING:
+    from seatrial.harness.search.checklist.selection import Selection
     from seatrial.harness.search.draw.trials import Space
     from seatrial.harness.search.work.time_limit import TimeLimit
 
+System = Annotated[
+    str | None, Option(help="A name from `seatrial list systems`, FILE.toml or FILE.py:NAME. Default: builtin.")
+]
 Budget = Annotated[
     str | None,
     Option(
@@ -30,6 +34,12 @@ Limit = Annotated[
 ]
 FailFast = Annotated[
     bool, Option("--fail-fast", "-x", help="End at the first finding that is not accepted, once it is explained.")
+]
+Items = Annotated[
+    list[str] | None, Option(help="Run only this item of the checklist, and no random trial. Repeatable.")
+]
+Shard = Annotated[
+    str | None, Option(help="Run only part I/N of the items and random trials. `seatrial merge` combines the parts.")
 ]
 Jobs = Annotated[
     int | None, Option("--jobs", "-j", help="Concurrent trials. Default: as many as the host and the system allow.")
@@ -49,10 +59,7 @@ Resume = Annotated[
 
 def search(
     *,
-    system: Annotated[
-        str | None,
-        Option(help="A name from `seatrial list systems`, FILE.toml or FILE.py:NAME. Default: builtin."),
-    ] = None,
+    system: System = None,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
     system_binary: SystemBinary = None,
     upgrade_from: UpgradeFrom = None,
@@ -69,13 +76,8 @@ def search(
     time_limit: Limit = None,
     fail_fast: FailFast = False,
     repeat: Annotated[int | None, Option(help="Run at most this many trials.")] = None,
-    item: Annotated[
-        list[str] | None, Option(help="Run only this item of the checklist, and no random trial. Repeatable.")
-    ] = None,
-    shard: Annotated[
-        str | None,
-        Option(help="Run only part I/N of the items and random trials. `seatrial merge` combines the parts."),
-    ] = None,
+    item: Items = None,
+    shard: Shard = None,
     jobs: Jobs = None,
     on: Annotated[str | None, Option(help="Distribute the trials over the workers of this Dask scheduler.")] = None,
     out: Annotated[Path | None, Option(help="The directory for findings. Default: a new one under runs/.")] = None,
@@ -102,21 +104,17 @@ def search(
 
     limit = TimeLimit(RealClock(), _seconds_of(time_limit))  # It includes the time of the imports below.
     from seatrial.cli.search_command import search_command
-    from seatrial.harness.search.checklist.selection import Selection
     from seatrial.harness.trial.runners.repeat import Repeats
 
-    if item and (budget or shard or repeat is not None):
-        raise BadTrial("--item runs only the items that it names; omit --budget, --repeat and --shard")
-    selection = Selection.of(shard, item or ())
+    selection = _selection_of(item or [], shard, limits_trials=bool(budget) or repeat is not None)
     repeat = selection.part_of_trials(repeat)
     if budget is None and repeat is None:
         budget = time_limit or "10m"
     budget_s = None if budget is None else parse_duration(budget)
     space = replace(_space_of(changes, system_binary, upgrade_from, limit), counts_trials=budget is None)
-    repeats = Repeats(runs=repeat, budget_s=budget_s, jobs=jobs, on=on)
     return search_command(
         space,
-        repeats,
+        Repeats(runs=repeat, budget_s=budget_s, jobs=jobs, on=on),
         out=out,
         json=json,
         verbose=verbose,
@@ -128,6 +126,14 @@ def search(
         selection=selection,
         fails_fast=fail_fast,
     )
+
+
+def _selection_of(items: list[str], shard: str | None, *, limits_trials: bool) -> Selection:
+    from seatrial.harness.search.checklist.selection import Selection
+
+    if items and (shard or limits_trials):
+        raise BadTrial("--item runs only the items that it names; omit --budget, --repeat and --shard")
+    return Selection.of(shard, items)
 
 
 def _space_of(changes: dict[str, Any], system_binary: Path | None, upgrade_from: str | None, limit: TimeLimit) -> Space:

@@ -14,6 +14,7 @@ from seatrial.harness.cluster.node import Node
 from seatrial.harness.drivers import programs
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.inputs import plugins
+from seatrial.inputs.interpreters import INTERPRETER
 
 OPTION: Final = "upgrade_from"  # the option that `--upgrade-from` sets
 _CLASS_PATH_OPTIONS: Final = ("-cp", "-classpath", "--class-path")
@@ -37,7 +38,6 @@ _WRAPPER_ARGUMENT: Final = re.compile(r"-.*|\w+=.*|\d[\d.,-]*[smhd]?|0x\w+")
 _DIRECTORY_OPTIONS: Final = ("-C", "--chdir")  # of `env`
 _OPTION_BEFORE_VALUE: Final = re.compile(r"-[A-Za-z]|--[\w-]+")
 _ASSIGNMENT: Final = re.compile(r"[\w.-]+=")
-INTERPRETER: Final = re.compile(r"(python|pypy)[\d.]*|(ba|da|k|z)?sh|node|ruby|perl|java|uv|poetry|npx|deno|bun")
 
 Create = Callable[[str, str | None, Mapping[str, Any]], Driver]  # from a system, its version and its options
 

@@ -15,8 +15,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass, field, replace
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from typing import Any
@@ -42,9 +42,10 @@ from seatrial.harness.faults.round_runner import ActiveFault, RoundRunner
 from seatrial.harness.faults.rounds import RoundOutcome, Rounds, decisive_among
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.storm_runner import StormRunner, Strike, reason_to_spare_majority
-from seatrial.harness.faults.targets import Role, Target
+from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.timetable import Timetable, end_of, start_of
-from seatrial.harness.faults.triggers import Event, Trigger, armed
+from seatrial.harness.faults.triggers import Trigger, armed
+from seatrial.harness.faults.turns import Healed, Turn
 from seatrial.history import ENCLOSING, ENDING, HANDWRITTEN, FaultEvent
 from seatrial.lifetimes.cancellation import cancel_and_wait, run_shielded
 
@@ -53,9 +54,6 @@ HEAL_TIMEOUT_S = 30.0
 PATIENCE_S = 15.0
 AGAIN_S = 0.2  # retry interval for a fault that could not start
 CHANCES = 3  # extra attempts for a kind that was injected but never took effect
-# A process cannot be paused or exit gracefully while one of its syscalls is blocked by a trigger. So unless the fault
-# is a crash, the syscall is released this long after the injection has started.
-HOLD_S = 0.5
 # An ordered fault may wait for other nodes to come back, or for a majority. After this long, the later faults proceed
 # without it, because they may be what it is waiting for.
 BLOCKED_S = 2.0
@@ -130,43 +128,6 @@ async def _finish(tasks: Sequence[asyncio.Future[None]], cluster: Cluster, timeo
     await cluster.heal_everything(timeout)
 
 
-@dataclass(slots=True)
-class _Turn:
-    """The execution of one planned fault."""
-
-    number: int
-    planned: PlannedFault
-    fault: Fault
-    late_ns: asyncio.Future[int]  # Resolves to the time by which the fault started late.
-    target: Target | Role | tuple[int, ...]
-    evidence: dict[str, Any] = field(default_factory=dict)  # The events that started and ended the fault.
-    hold: Event | None = None  # The event that started the fault, if it holds a thread.
-    began_ns: int = 0
-    has_outcome: bool = False  # Whether it has been recorded as injected or skipped.
-    hits_nothing: bool = False  # Whether the fault crashes only nodes that were not serving anyway.
-    strike: Strike | None = None  # The fault of a storm.
-    round: int | None = None  # The number of the round that the fault belongs to.
-    over: asyncio.Event | None = None  # A storm or a round sets this to end its fault, in place of the timetable.
-    # Closing this stack disarms the trigger and releases a blocked syscall.
-    trigger: AsyncExitStack = field(default_factory=AsyncExitStack)
-
-
-@dataclass(frozen=True, slots=True)
-class _Healed:
-    """A fault that is over."""
-
-    turn: _Turn
-    end_ns: int
-    took_effect: bool
-
-    def repetition(self) -> PlannedFault:
-        """Return a plan to repeat this fault. It has no triggers, because their events may not occur again."""
-        planned = self.turn.planned
-        actual_duration_us = (self.end_ns - self.turn.began_ns) // 1000  # A trigger may have ended it early.
-        duration_us = min(planned.duration_us, actual_duration_us)
-        return replace(planned, target=self.turn.target, when=None, until=None, duration_us=duration_us)
-
-
 class _Nemesis:
     """One execution of a plan. It injects the faults, and emits the fault events."""
 
@@ -202,7 +163,7 @@ class _Nemesis:
         self._heals = 0
         self._stalls_us: dict[int | None, int] = {}  # by series: its longest fault that waited for writes in vain
         self._stalled_ns: int | None = None  # the end of the last fault that established a stall of the majority
-        self._past: list[_Healed] = []
+        self._past: list[Healed] = []
         self._bit: dict[str, bool] = {}  # fault kind -> whether any injection took effect
         self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: the delay of the last fault that names it
 
@@ -284,7 +245,7 @@ class _Nemesis:
         """
         named = () if isinstance(planned.target, str) or planned.ordered else planned.target
         before = [self._late_ns[node] for node in named if node in self._late_ns]
-        turn = _Turn(number, planned, fault, asyncio.get_running_loop().create_future(), planned.target)
+        turn = Turn(number, planned, fault, asyncio.get_running_loop().create_future(), planned.target)
         self._late_ns.update(dict.fromkeys(named, turn.late_ns))
         try:
             if planned.ordered:
@@ -327,26 +288,26 @@ class _Nemesis:
                 return f"it could have left no majority, and the run avoided {reason}"
         return ending.called_off
 
-    def _ending_after(self, turn: _Turn) -> Ending | None:
+    def _ending_after(self, turn: Turn) -> Ending | None:
         """Return the ending that must begin before this fault is undone, if there is one."""
         ending = self._endings.get(turn.number)
         return ending if ending and ending.follows(turn.number) else None
 
-    async def _await_ending(self, turn: _Turn, called_off: str = "") -> None:
+    async def _await_ending(self, turn: Turn, called_off: str = "") -> None:
         """If an ending follows a fault whose time is up, let it begin, or skip it for the reason `called_off`."""
         if ending := self._ending_after(turn):
             ending.called_off = ending.called_off or called_off
             self._timetable.reach(end_of(turn.number, turn.planned))
             await ending.await_beginning()
 
-    async def _heal_the_rest(self, turn: _Turn, minority: Sequence[int], stack: AsyncExitStack) -> bool:
+    async def _heal_the_rest(self, turn: Turn, minority: Sequence[int], stack: AsyncExitStack) -> bool:
         """Start the reads of an ending that has begun, and return whether all else could be healed."""
         others = [node for node in self._cluster.membership.voters if node not in minority]
         stack.push_async_callback(_cancel, asyncio.ensure_future(self._observer.keep_reading(others)))
         await self._timetable.until_ns(self._now_ns() + turn.planned.overlap_us * 1000)
         return await self._endings[turn.number].heal_the_rest(self._cluster.driver.failover_time or 0)
 
-    async def _carry_out(self, turn: _Turn) -> None:
+    async def _carry_out(self, turn: Turn) -> None:
         if isinstance(turn.fault, Storm):
             await self._storm(turn, turn.fault)
         elif isinstance(turn.fault, Rounds):
@@ -359,10 +320,10 @@ class _Nemesis:
         installed = cluster.driver.log_events.get("snapshot-installed", "")
         return any(has_snapshot(partial(cluster.log_files, node), installed) for node in cluster.nodes)
 
-    def _skip_for_lack_of_time(self, turn: _Turn) -> None:
+    def _skip_for_lack_of_time(self, turn: Turn) -> None:
         self._event("skip", turn, description=turn.fault.name, reason="the run had no time for it", out_of_time=True)
 
-    async def _triggered(self, turn: _Turn, trigger: Trigger) -> bool:
+    async def _triggered(self, turn: Turn, trigger: Trigger) -> bool:
         """Wait for the event that should start a fault, and return whether to inject the fault.
 
         If the event does not occur in time, `trigger.otherwise` decides. A skipped fault emits a `skip` event.
@@ -405,13 +366,13 @@ class _Nemesis:
             return trigger
         return msgspec.structs.replace(trigger, patient=False)
 
-    def _untested(self, turn: _Turn, missed: Trigger) -> dict[str, str]:
+    def _untested(self, turn: Turn, missed: Trigger) -> dict[str, str]:
         """Return the evidence that a generated episode has not observed the event that it needed."""
         is_reported = bool(turn.planned.purpose) and not self._stop.is_set()
         untested = missed.untested_without()
         return {NOT_TESTED: untested} if is_reported and untested else {}
 
-    async def _watched(self, trigger: Trigger, turn: _Turn, default: tuple[int, ...]) -> tuple[int, ...]:
+    async def _watched(self, trigger: Trigger, turn: Turn, default: tuple[int, ...]) -> tuple[int, ...]:
         """Return the nodes on which to watch for the trigger's event, or `default` if the trigger names none.
 
         Raises NoTarget if no node matches.
@@ -421,7 +382,7 @@ class _Nemesis:
         rng = self._rng.child(f"trigger/{turn.number}")
         return default if trigger.on is None else await choose_nodes(trigger.on, self._cluster, rng)
 
-    async def _try(self, turn: _Turn) -> None:
+    async def _try(self, turn: Turn) -> None:
         """Inject the fault, retrying after temporary errors such as a missing leader.
 
         Emit a `skip` event if the injection keeps failing.
@@ -462,7 +423,7 @@ class _Nemesis:
         if skipped is not None:
             self._event("skip", turn, **skipped)
 
-    async def _storm(self, turn: _Turn, storm: Storm) -> None:
+    async def _storm(self, turn: Turn, storm: Storm) -> None:
         """Run a storm, and record it as one fault whose `inject` and `heal` events enclose those of its own faults.
 
         The evidence of the `heal` event counts the faults, elections and commits during the storm.
@@ -478,14 +439,14 @@ class _Nemesis:
             injection.complete(runner.effect())
             self._healed(turn, injection, None, rules=msgspec.to_builtins(runner.outcomes()))
 
-    def _begin_enclosing(self, turn: _Turn, *, is_handwritten: bool) -> Injection:
+    def _begin_enclosing(self, turn: Turn, *, is_handwritten: bool) -> Injection:
         injection = Injection(description=turn.fault.name, targets=())
         origin = {HANDWRITTEN: True} if is_handwritten else None
         self._event("inject", turn, description=injection.description, evidence=origin)
         self._timetable.reach(start_of(turn.number, turn.planned))
         return injection
 
-    async def _rounds(self, turn: _Turn, rounds: Rounds) -> None:
+    async def _rounds(self, turn: Turn, rounds: Rounds) -> None:
         """Play rounds, and record them as one fault like a storm. Its `heal` event has the record of each round."""
         if self._stop.is_set():
             return
@@ -516,7 +477,7 @@ class _Nemesis:
         if self._cluster.omits_fault(number):  # A replay is testing whether a failure needs this fault.
             raise Never("omitted")
         planned = PlannedFault(at_us=self._now_ns() // 1000, duration_us=0, kind=fault.name, target=nodes)
-        turn = _Turn(number, planned, fault, asyncio.get_running_loop().create_future(), nodes)
+        turn = Turn(number, planned, fault, asyncio.get_running_loop().create_future(), nodes)
         turn.round, turn.over = round_number, asyncio.Event()
         task = asyncio.ensure_future(self._inject(turn, nodes, self._rng.child(f"fault/{number}")))
         awaited: list[asyncio.Future[Any]] = [task, turn.late_ns]
@@ -535,12 +496,12 @@ class _Nemesis:
         if self._cluster.omits_fault(number):  # A replay is testing whether a failure needs this fault.
             return
         planned = PlannedFault(at_us=self._now_ns() // 1000, duration_us=0, kind=strike.kind, target=strike.nodes)
-        turn = _Turn(number, planned, strike.fault, asyncio.get_running_loop().create_future(), strike.nodes)
+        turn = Turn(number, planned, strike.fault, asyncio.get_running_loop().create_future(), strike.nodes)
         turn.strike, turn.over = strike, strike.over
         turn.evidence = {"trigger": strike.cause} if strike.cause else {}
         await self._inject(turn, strike.nodes, self._rng.child(f"fault/{number}"))
 
-    async def _aim(self, turn: _Turn, rng: Rng, deadline_ns: int) -> tuple[int, ...]:
+    async def _aim(self, turn: Turn, rng: Rng, deadline_ns: int) -> tuple[int, ...]:
         """Choose the nodes to inject the fault into.
 
         Faults that must wait for healthy nodes choose in arrival order.
@@ -558,7 +519,7 @@ class _Nemesis:
             async with self._aiming:
                 return await choose()
 
-    async def _inject(self, turn: _Turn, targets: tuple[int, ...], rng: Rng) -> None:
+    async def _inject(self, turn: Turn, targets: tuple[int, ...], rng: Rng) -> None:
         """Inject the fault, wait and undo it. Raises ClusterError if it could not start."""
         number, planned, fault = turn.number, turn.planned, turn.fault
         injection: Injection | None = None
@@ -579,7 +540,7 @@ class _Nemesis:
                     )
                 begun = asyncio.Event()
                 if planned.when is not None:
-                    stack.push_async_callback(_completed, asyncio.ensure_future(_release(turn, begun)))
+                    stack.push_async_callback(_completed, asyncio.ensure_future(turn.release(begun)))
                     stack.callback(begun.set)
                 signalled_ns = self._now_ns() if Trait.GRACEFUL in fault.traits else None
                 async with injected(fault, self._cluster, targets, rng) as injection:
@@ -624,7 +585,7 @@ class _Nemesis:
                 injection.evidence = {**turn.evidence, **injection.evidence, **halt}
                 self._healed(turn, injection, reason)
 
-    def _note_stall(self, turn: _Turn) -> None:
+    def _note_stall(self, turn: Turn) -> None:
         """Remember a fault under which a majority had to serve, if it has not done so in the fault's second half."""
         now_ns = self._now_ns()
         if turn.planned.load in SERVED_LOADS and not self._observer.has_written_since((turn.began_ns + now_ns) // 2):
@@ -641,7 +602,7 @@ class _Nemesis:
             return replace(planned, duration_us=least_us)
         return planned
 
-    def _unblock(self, turn: _Turn) -> None:
+    def _unblock(self, turn: Turn) -> None:
         """If the cluster has no majority, mark this fault as ended, so that the faults scheduled after it can start.
 
         This fault really ends only when its restarted node is ready. That may never happen without a majority, so the
@@ -650,7 +611,7 @@ class _Nemesis:
         if self._cluster.connected_majority() is None:
             self._timetable.reach(end_of(turn.number, turn.planned))
 
-    def _healed(self, turn: _Turn, injection: Injection, reason: str | None, **fields: Any) -> None:
+    def _healed(self, turn: Turn, injection: Injection, reason: str | None, **fields: Any) -> None:
         name = turn.fault.name
         self._outages.healed(turn.number)
         self._heals += 1
@@ -663,7 +624,7 @@ class _Nemesis:
         if turn.strike is not None:
             turn.strike.took_effect = injection.bit is not False
         if name not in ENCLOSING:
-            self._past.append(_Healed(turn, self._now_ns(), injection.bit is not False))
+            self._past.append(Healed(turn, self._now_ns(), injection.bit is not False))
         self._event(
             "heal",
             turn,
@@ -693,7 +654,7 @@ class _Nemesis:
             evidence["still_serving"] = serving
         return evidence
 
-    def _event(self, type: str, turn: _Turn, **fields: Any) -> None:
+    def _event(self, type: str, turn: Turn, **fields: Any) -> None:
         turn.has_outcome = True
         if turn.strike is not None and type == "inject":
             fields["struck"] = msgspec.to_builtins(turn.strike.record)
@@ -718,13 +679,6 @@ class _Nemesis:
 def _series_of(planned: PlannedFault) -> int | None:
     """Return the fault's episode, or None for the outages that wait for writes elsewhere, which form one series."""
     return None if planned.until and planned.until.elsewhere else planned.episode
-
-
-async def _release(turn: _Turn, begun: asyncio.Event) -> None:
-    """Disarm the fault's trigger once the fault has begun. This unblocks the system call, if any, that triggered it."""
-    with suppress(TimeoutError):
-        await asyncio.wait_for(begun.wait(), None if turn.fault.kills_only else HOLD_S)
-    await turn.trigger.aclose()
 
 
 async def _cancel(task: asyncio.Future[None]) -> None:

@@ -15,13 +15,13 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-from seatrial.harness.drivers.older_build import INTERPRETER
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.exact.run import POSTPONED, USED_FILES
 from seatrial.harness.trial.runners.program_files import files_in_command, is_compiled, with_imports
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.inputs import plugins
 from seatrial.inputs.files import PACKAGE
+from seatrial.inputs.interpreters import INTERPRETER
 
 NOT_COMPARED: Final = ("/proc/", "/sys/", "/dev/", f"{PACKAGE}/")  # Seatrial's own files have another digest.
 _COMPILED_COPY: Final = re.compile(r"\.\w+-\d+[\w.-]*\.pyc(\.\d+)?$")  # such as store.cpython-311.pyc
