@@ -79,7 +79,6 @@ nav:
       - reference/system-file.md
       - reference/anomalies.md
       - reference/checklist.md
-      - reference/episodes.md
       - reference/faults.md
       - reference/files.md
       - reference/json.md

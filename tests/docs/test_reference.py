@@ -183,9 +183,13 @@ def settings(struct: type[msgspec.Struct]) -> str:
     return ", ".join(described)
 
 
+def name_of(param: click.Parameter) -> str:
+    return ", ".join([*param.opts, *param.secondary_opts]) if isinstance(param, click.Option) else param.name.upper()
+
+
 def click_options(command: click.Command) -> dict[str, str]:
     return {
-        ", ".join(param.opts) if isinstance(param, click.Option) else param.name.upper(): param.help or ""
+        name_of(param): param.help or ""
         for param in command.params
         if param.help or not isinstance(param, click.Option)
     }
