@@ -25,8 +25,8 @@ System = Annotated[
 Budget = Annotated[
     str | None,
     Option(
-        help="Start random trials for this much wall time. It limits nothing else. Default without --repeat: "
-        "--time-limit, or 10m."
+        help="Start random trials for this much wall time. Without --time-limit, it also limits the optional trials "
+        "of the checklist. Default without --repeat: --time-limit, or 10m."
     ),
 ]
 Limit = Annotated[

@@ -83,13 +83,12 @@ class Agenda:
 
     def _in_turns(self) -> list[Source]:
         """Share the remaining time equally. The checklist has had its first share already."""
-        spent_s = self._accounts.spent_s
-        turns: list[tuple[float, Source]] = [
-            (spent_s(Phase.FOLLOWING_UP), self._finding),
-            (spent_s(Phase.DRAWING), self._trial),
-            (spent_s(Phase.DECIDING) + spent_s(Phase.OPENING), self._further_item),
-        ]
-        return [source for _, source in sorted(turns, key=lambda turn: turn[0])]
+        sources: dict[Phase, Source] = {
+            Phase.FOLLOWING_UP: self._finding,
+            Phase.DRAWING: self._trial,
+            Phase.OPENING: self._rest_of_opening,
+        }
+        return [sources[phase] for phase in sorted(sources, key=self._accounts.counted_s)]
 
     @property
     def is_failing_fast(self) -> bool:
@@ -161,13 +160,16 @@ class Agenda:
             return None
         return self._item_task(self.opening.next_full_run(self._state.space), Phase.DECIDING)
 
+    def _rest_of_opening(self) -> Task | None:
+        return self._cohort_with_replicas() or self._further_item()
+
     def _further_item(self) -> Task | None:
-        """Return a run of the opening that the verdict does not need."""
+        """Return a run of an item that the verdict does not need."""
         if not self._accounts.has_time(Phase.OPENING):
             return None
         if item := self.opening.next_full_run(self._state.space):
             return self._item_task(item, Phase.OPENING)
-        return self._cohort_with_replicas() or self._many_writes() or self.known_outages.next_item_with_full_wait()
+        return self._many_writes() or self.known_outages.next_item_with_full_wait()
 
     def _many_writes(self) -> Task | None:
         if self.is_on_checklist:
@@ -188,10 +190,10 @@ class Agenda:
         return self._cohort(Phase.DECIDING)
 
     def _cohort_with_replicas(self) -> Task | None:
-        """It belongs to the opening, so a search without the checklist has none."""
+        """Like the first cohort, it runs whatever the budget, but only in a search with the checklist."""
         has_checklist = any(not item.obstacle for item in self._state.campaign.checklist.items)
         is_due = has_checklist and self._cohort_sizes and self._state.space.base.nodes not in self._cohort_sizes
-        return self._cohort(Phase.OPENING) if is_due else None
+        return self._cohort(Phase.DECIDING) if is_due else None
 
     def _first_trial(self) -> Task | None:
         return None if self._drawn else self._drawn_trial()

@@ -125,18 +125,20 @@ def test_a_merged_item_has_failed_if_any_of_its_runs_has(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("budget_s", "environment", "writes"),
+    ("times", "environment", "writes"),
     [
-        (1, "exact", [200, 1200, 12_000]),
-        (60, "exact", [200, 1200, 12_000]),
-        (70, "local", [200, 1200, 5_500, 12_000]),
+        ({"budget_s": 5}, "exact", [200, 1200]),
+        ({"budget_s": 5}, "local", [200, 1200]),
+        ({"budget_s": 5, "limit_s": 40}, "exact", [200, 1200, 12_000]),
+        ({"budget_s": 15}, "exact", [200, 1200, 12_000]),
+        ({"budget_s": 15}, "local", [200, 1200, 5_500, 12_000]),
     ],
 )
-def test_a_search_writes_more_if_it_saw_no_snapshot_whatever_its_budget(tmp_path, budget_s, environment, writes):
+def test_a_search_that_saw_no_snapshot_writes_more_if_the_checklist_has_left_time(tmp_path, times, environment, writes):
     pool = pool_of(shown=ItemEvidence(Needs.UNMET, "none", lack=Lack.SNAPSHOT))
     pool.base = structs.replace(pool.base, environment=environment)
-    pool.seconds_of = lambda job: budget_s / 20
-    search_in(tmp_path / "a", pool, budget_s=budget_s)
+    pool.seconds_of = lambda job: 1
+    assert search_in(tmp_path / "a", pool, **times).validity == "VALID"
     waits = [job.trial.plan[0]["until"]["snapshot"] for job in pool.started if job.seed == 8_000_000]
     assert [wait["writes_max"] for wait in waits] == writes
 

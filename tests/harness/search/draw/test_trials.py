@@ -51,7 +51,7 @@ def test_the_first_trials_have_every_kind_of_episode_and_the_second_five_nodes_a
     assert [bool(trial.value_size) for trial in trials[:3]] == [False, True, False]
 
 
-def mean_episodes(space, count=4):
+def mean_episodes(space, count=10):
     return sum(episode.purpose not in ADDED for episode in episodes_in(map(space.trial, range(count)))) / count
 
 

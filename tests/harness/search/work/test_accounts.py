@@ -23,7 +23,7 @@ KINDS = ["kill", "pause", "cut", "reset"]
     ("budget_s", "limit_s", "options", "end", "following_up_s"),
     [
         (20, math.inf, {}, "for at most 88 s", 60),
-        (20, math.inf, {"has_checklist": True}, "for at most 3 min after the checklist", 60),
+        (20, math.inf, {"has_checklist": True}, "for at most 110 s after the checklist", 60),
         (20, math.inf, {"stored": 2}, "for at most 4 min", 60),
         (600, math.inf, {}, "for at most 21 min", 600),
         (None, math.inf, {}, "for 5 trials", 60),

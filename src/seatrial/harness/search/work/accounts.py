@@ -1,7 +1,8 @@
 """The time that each phase of a search has used, and the time that it has left.
 
 With `--time-limit`, every phase can use whatever that leaves, and `--budget` also limits the random trials. Without
-it, the budget stands in for the limit of each phase that the verdict does not need.
+it, the budget stands in for the limit of each phase that the verdict does not need. Either time also counts the runs
+that the verdict needs against the further trials of items, so those start only if the checklist has left some of it.
 
 Invariant: no run starts once its phase has used its time. Only `--time-limit` ends a run that has started.
 """
@@ -18,7 +19,7 @@ from seatrial.harness.search.work.tasks import Phase, Task
 from seatrial.harness.search.work.time_limit import TimeLimit, reporting_s
 from seatrial.text.wording import plural
 
-PHASE_S_MIN: Final = 60.0  # without `--time-limit`, for a phase whose time follows from the budget
+FOLLOWING_UP_S_MIN: Final = 60.0  # without `--time-limit`, so that a finding is shrunk even after a small budget
 RETRY_S: Final = 60.0  # for each stored finding
 LARGE_COHORT_S: Final = 60.0  # Such a cohort must fit the budget, and a quarter of the limit.
 HALF: Final = 0.5
@@ -52,15 +53,20 @@ class Accounts:
             return min(self._budget_s or math.inf, self._runs_s)
         if phase is Phase.DECIDING or self._limit.is_set:
             return self._runs_s
-        if phase is Phase.OPENING and not self._has_checklist:
-            return 0
-        return max(PHASE_S_MIN, self._budget_s or self._spent_s[Phase.DRAWING])
+        if phase is Phase.OPENING:
+            return (self._budget_s or 0) if self._has_checklist else 0
+        return max(FOLLOWING_UP_S_MIN, self._budget_s or self._spent_s[Phase.DRAWING])
 
     def spent_s(self, phase: Phase) -> float:
         return self._spent_s[phase]
 
+    def counted_s(self, phase: Phase) -> float:
+        """Return the time that counts against a phase. The opening has begun with the runs that the verdict needs."""
+        earlier_s = self._spent_s[Phase.DECIDING] if phase is Phase.OPENING else 0
+        return earlier_s + self._spent_s[phase]
+
     def left_s(self, phase: Phase) -> float:
-        return min(self.allowed_s(phase) - self._spent_s[phase], self._limit.left_for_runs_s)
+        return min(self.allowed_s(phase) - self.counted_s(phase), self._limit.left_for_runs_s)
 
     def has_time(self, phase: Phase) -> bool:
         return self.left_s(phase) > 0

@@ -18,8 +18,8 @@ from seatrial.text.surrogates import encode_json
 class Phase(Enum):
     """The accounts that a run's time can be charged to."""
 
-    DECIDING = auto()  # the runs that the verdict needs, which only `--time-limit` bounds
-    OPENING = auto()  # the further trials of items, and the cohort with replicas
+    DECIDING = auto()  # the runs that every search makes, which only `--time-limit` bounds
+    OPENING = auto()  # the further trials of items, which the verdict does not need
     DRAWING = auto()  # the random trials
     FOLLOWING_UP = auto()  # the runs that explain a finding
 
