@@ -340,7 +340,7 @@ def _affected(exits: Mapping[int, int], effect: Effect | None) -> dict[int, int]
 
 
 async def _start_who_gave_up(cluster: Cluster, exits: dict[int, int]) -> list[int]:
-    """Restart and return the nodes that exited during the fault, and mark those exits as expected.
+    """Restart and return the members that exited during the fault, and mark those exits as expected.
 
     `exits` holds each node's number of exits before the fault.
     """
@@ -350,7 +350,7 @@ async def _start_who_gave_up(cluster: Cluster, exits: dict[int, int]) -> list[in
         if cluster.exits_of(node) > before:
             cluster.excuse_exits(node, before)
             await start_again(cluster, [node])
-            exited.append(node)
+            exited += [node] if cluster.is_meant_to_run(node) else []
     return exited
 
 
