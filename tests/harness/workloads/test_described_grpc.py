@@ -22,6 +22,7 @@ from seatrial.harness.workloads.user_client import Session
 PROTO = """
 syntax = "proto3";
 service Kv { rpc Call(Query) returns (Answer); rpc Raw(Query) returns (RawAnswer); }
+service Follower { rpc Flag(Query) returns (Flagged); rpc Hint(Query) returns (Hinted); }
 enum Code { NO_ERROR = 0; BUSY = 1; }
 message Pair { bytes value = 1; int64 number = 2; }
 message Query { string key = 1; repeated Pair pairs = 2; map<string, int32> ids = 3; Code code = 4; }
@@ -30,6 +31,11 @@ message Answer {
   repeated Pair pairs = 6; map<string, string> values = 7; optional string hint = 8;
 }
 message RawAnswer { bytes value = 1; }
+message Flagged {
+  string value = 1; bool found = 2; bool wrongLeader = 3; bool is_redirect = 4; Pair redirect = 5; bool redirected = 6;
+  bool not_leader = 7; string error = 8; string leader_hint = 9;
+}
+message Hinted { string value = 1; bool found = 2; string leader_hint = 3; string leader_id = 4; }
 """
 READ, WRITE = Request("read", "k.1"), Request("write", "k.1", 7)
 NOT_FOUND = {"missing": '"found": false'}
@@ -136,6 +142,27 @@ async def test_a_write_fails_definitely_only_if_it_is_refused(rpc, reply, attrib
 async def test_only_the_described_reply_means_that_a_key_is_missing(rpc, reply, attributes, expected):
     completion = await perform(rpc, READ, reply, **attributes)
     assert (completion.type, completion.value) == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "reply", "has_served"),
+    [
+        ("Flag", {}, True),
+        ("Flag", {"wrongLeader": True}, False),
+        ("Flag", {"is_redirect": True}, False),
+        ("Flag", {"not_leader": True}, False),
+        ("Flag", {"redirect": {}}, False),
+        ("Flag", {"redirected": True}, True),
+        ("Flag", {"leader_hint": "n2"}, True),
+        ("Hint", {"leader_hint": "n2"}, False),
+        ("Hint", {"leader_id": "n2"}, True),
+    ],
+)
+@in_event_loop
+async def test_a_redirect_neither_acknowledges_a_write_nor_misses_a_key(descriptors, name, reply, has_served):
+    rpc = rpc_named(name, descriptors)
+    outcomes = [(await perform(rpc, request, reply, **NOT_FOUND)).type for request in (WRITE, READ)]
+    assert outcomes == (["ok", "ok"] if has_served else ["info", "fail"])
 
 
 @in_event_loop

@@ -9,13 +9,27 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from typing import Final
 
 from seatrial.harness.cluster.node import Address
-from seatrial.harness.workloads.described_client import DescribedClient, field_of, fill, fill_json
+from seatrial.harness.workloads.described_client import (
+    ERROR_FIELDS,
+    SUCCESS_FIELDS,
+    DescribedClient,
+    field_of,
+    fill,
+    fill_json,
+)
 from seatrial.harness.workloads.grpc_calls import OK, BadReply, Connection, NotSent, Reply, Rpc
 from seatrial.harness.workloads.unreadable import UNPARSABLE
 from seatrial.harness.workloads.user_client import Failed
 from seatrial.inputs.plugins import PlainError
+
+_REDIRECT: Final = re.compile(
+    r"(is_?)?(redirect(_?to|_?id|_?addr|_?address)?|not_?leader|wrong_?leader)", re.IGNORECASE
+)
+_HINT: Final = re.compile(r"leader_?hint", re.IGNORECASE)
+_STATUS_FIELDS: Final = frozenset({"status", "code", *ERROR_FIELDS, *SUCCESS_FIELDS})
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +89,15 @@ class DescribedGrpcClient(DescribedClient):
         if errors and self._fits(self.missing, replace(reply, fields=others)):
             advice = "if that error means that the key is missing, describe it in `missing`"
             raise PlainError(f"{self._describe(reply)} reports an error; {advice}")
+
+    def _error_fields(self, answer: object) -> list[str]:
+        """By default, a redirect is an error too. A reply with a status may name the leader although it has served."""
+        errors = super()._error_fields(answer)
+        if self.error or not isinstance(answer, dict):
+            return errors
+        patterns = [_REDIRECT, _HINT] if _STATUS_FIELDS.isdisjoint(answer) else [_REDIRECT]
+        redirects = [name for name in answer if any(pattern.fullmatch(name) for pattern in patterns)]
+        return errors + [name for name in redirects if answer[name]]
 
     def _errors_in(self, reply: Reply) -> list[str]:
         """Return the fields that report an error. The first value of an enum, such as NO_ERROR, reports none."""
