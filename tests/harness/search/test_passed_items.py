@@ -38,10 +38,11 @@ def items_run_in(root):
     return {ran.purpose.name for ran in ran_in(root) if isinstance(ran.purpose, Item)}
 
 
-def test_searches_that_are_each_too_short_finish_the_checklist_together(program, tmp_path):
+def test_searches_that_are_each_too_short_finish_the_checklist_together(program, tmp_path, monkeypatch):
     first = search_in(tmp_path / "a", pool_using(program), budget_s=10, limit_s=10)
     passed = set(names_in(first, ItemState.PASSED)) - {"replication"}  # It must show the leader again.
     assert first.validity == "UNKNOWN" and passed
+    monkeypatch.setenv("SSH_TTY", "/dev/pts/another")
     second = search_in(tmp_path / "b", pool_using(program), budget_s=4, resume=tmp_path / "a")
     assert (second.validity, items_run_in(tmp_path / "b")) == ("VALID", ALL - passed)
     third = search_in(tmp_path / "c", pool_using(program), budget_s=4, resume=tmp_path / "b")
@@ -49,7 +50,9 @@ def test_searches_that_are_each_too_short_finish_the_checklist_together(program,
     assert {item.detail.count("earlier search") for item in third.checklist if item.name in OF_KILLS} == {1}
 
 
-@pytest.mark.parametrize("change", ["rebuilt", "removed", "unknown files", "options", "nodes", "client", "directory"])
+@pytest.mark.parametrize(
+    "change", ["rebuilt", "removed", "unknown files", "options", "nodes", "client", "directory", "variable"]
+)
 def test_no_pass_survives_a_change(change, program, tmp_path, monkeypatch):
     search_in(tmp_path / "a", pool_using() if change == "unknown files" else pool_using(program), budget_s=1)
     pool = pool_using(program)
@@ -60,6 +63,8 @@ def test_no_pass_survives_a_change(change, program, tmp_path, monkeypatch):
             program.unlink()
         case "directory":
             monkeypatch.chdir(tmp_path)
+        case "variable":
+            monkeypatch.setenv("STORE_SYNC", "never")
         case "options" | "nodes" | "client":
             value = {"options": {"election_timeout_ms": "400"}, "nodes": 5, "client": "exec:true"}[change]
             pool.base = structs.replace(pool.base, **{change: value})

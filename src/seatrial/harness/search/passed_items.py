@@ -1,19 +1,22 @@
 """Finds the items that a resumed search need not run again.
 
 Under the engine, every file that the earlier trials opened is compared. On real processes, only the files that the
-command names are known, so passes are kept only for a compiled program, or a Python script without installed packages.
+commands name or link are known, so passes are kept only for a compiled program, or a Python script without installed
+packages.
 
-Invariant: a pass is kept only if the settings, Seatrial and every file that the passing runs used are the same.
+Invariant: a pass is kept only if the settings, the variables, Seatrial and every file of the passing runs are the same.
 """
 
 from __future__ import annotations
 
 import hashlib
 import os
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
+from typing import Final
 
 from msgspec import structs
 
@@ -29,11 +32,16 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.private_state import keyed_digest
 from seatrial.text.surrogates import encode_json
 
+# These variables differ between two commands or terminals. Any other may configure the nodes or the client.
+_OF_SESSION: Final = re.compile(
+    r"_|OLDPWD|SHLVL|COLUMNS|LINES|DISPLAY|WINDOWID|GPG_TTY|(SSH|TERM|TMUX|XDG_SESSION|GNOME_TERMINAL|VSCODE|WT)(_\w+)?"
+)
+
 
 def digest_of_settings(base: Trial) -> str:
     """Return a digest of everything apart from the files that decides what an item tests, or "" if there is no key."""
-    where = [str(Path.cwd()), os.environ.get("PATH")]  # They decide which files the names stand for.
-    return _keyed(encode_json([structs.replace(base, seed=0), where, _version_of_seatrial()]))
+    variables = sorted(pair for pair in os.environ.items() if not _OF_SESSION.fullmatch(pair[0]))
+    return _keyed(encode_json([structs.replace(base, seed=0), str(Path.cwd()), variables, _version_of_seatrial()]))
 
 
 @cache
