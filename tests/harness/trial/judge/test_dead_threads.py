@@ -177,6 +177,18 @@ def test_a_fault_does_not_excuse_a_channel_that_stays_closed(error, deaths, seco
     assert found_in(log, tmp_path, faults) == [("a channel stays closed", "")] * is_reported
 
 
+@pytest.mark.parametrize(
+    ("errors", "count"), [("SendError", 1), ("SendError RecvError SendError", 1), ("SendError RecvError overflow", 2)]
+)
+def test_the_places_of_a_closed_channel_are_one_problem(errors, count, tmp_path):
+    panics = [
+        f"thread 'a' panicked at '{error}', src/main.rs:{line}:9\n" for line, error in enumerate(errors.split(), 1)
+    ]
+    found = found_in("".join(panics), tmp_path)
+    assert len(found) == count
+    assert (("a channel stays closed", "") in found) == (len(panics) > 1)
+
+
 def test_the_main_thread_of_java_counts_if_its_process_lives_on(tmp_path):
     run = RunDirectory(tmp_path)
     run.log_sizes.write_text('{"time_ns": 5, "node": 1, "name": "stderr.log", "size": 9}\n')

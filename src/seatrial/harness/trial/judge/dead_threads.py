@@ -123,7 +123,21 @@ def dead_threads(
                 continue
             if not (death.is_main and _may_have_exited(problem, faults, exits)):
                 (cut_off if _may_be_cut_off(problem, faults) else certain).setdefault(problem.signature, problem)
-    return list((cut_off | certain).values())
+    return _with_one_closed_channel(list((cut_off | certain).values()))
+
+
+def _with_one_closed_channel(deaths: list[Problem]) -> list[Problem]:
+    """Make one problem of the deaths at closed channels if they have several places, which all use one ended task."""
+    closed = [death for death in deaths if death.signature == STAYS_CLOSED or _CLOSED_CHANNEL.search(death.message)]
+    if len(closed) < 2:
+        return deaths
+    lasting = [death for death in closed if death.signature == STAYS_CLOSED] or [_stays_closed(closed[0])]
+    return [*(death for death in deaths if death not in closed), *lasting]
+
+
+def _stays_closed(first: Problem) -> Problem:
+    message = f"{first.message}, and others did too, so the task at the channel's other end has probably ended"
+    return msgspec.structs.replace(first, signature=STAYS_CLOSED, message=message)
 
 
 def reportable_deaths(
@@ -230,9 +244,7 @@ def _lasting_closed_channel(log: _Log) -> Problem | None:
             series = []
         series.append((time_ns, death))
         if len(series) >= LASTING_DEATHS and time_ns - series[0][0] >= LASTING_NS:
-            first = _problem(series[0][1], log.node, series[0][0])
-            message = f"{first.message}, and many more did, so the task at the channel's other end has probably ended"
-            return msgspec.structs.replace(first, signature=STAYS_CLOSED, message=message)
+            return _stays_closed(_problem(series[0][1], log.node, series[0][0]))
     return None
 
 
