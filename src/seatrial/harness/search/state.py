@@ -8,8 +8,8 @@ from dataclasses import dataclass, field, replace
 from msgspec import structs
 
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.search.checklist.item_runs import has_acknowledged_write
 from seatrial.harness.search.checklist.opening import lost_items
+from seatrial.harness.search.draw.facts import has_acknowledged_write
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.record.campaign import Campaign
 from seatrial.harness.search.record.journal import ChecklistResumed, Moved

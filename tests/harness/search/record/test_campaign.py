@@ -15,6 +15,7 @@ from seatrial.harness.output.log_lines import LoggedError
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.record.journal import Ended
 from seatrial.harness.search.work.purposes import Retry
+from seatrial.harness.trial.judge.conditions import NOTHING_ACKNOWLEDGED
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 
@@ -109,6 +110,18 @@ def test_a_size_is_unusable_only_if_it_is_unusual_and_has_never_run(order):
     for run in [finished(), not_started][::order]:
         campaign.add(Trial(nodes=5), run, is_usual_size=False)
     assert campaign.shortcoming() == "1 of 4 trials had no verdict"
+
+
+@pytest.mark.parametrize(
+    ("is_usual_size", "has_served_before", "verdict"),
+    [(False, False, "VALID"), (False, True, "UNKNOWN"), (True, False, "UNKNOWN")],
+)
+def test_a_size_that_has_only_refused_writes_is_unusable(is_usual_size, has_served_before, verdict):
+    campaign, alone = searched(finished()), Trial(nodes=1)
+    if has_served_before:
+        campaign.add(alone, finished(), is_usual_size=False)
+    campaign.add(alone, finished(doubt="no write", stop=NOTHING_ACKNOWLEDGED), is_usual_size=is_usual_size)
+    assert campaign.result().validity == verdict
 
 
 def crashed_at_start():

@@ -6,15 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, Self
 
-from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.problems import ONLY_WARNINGS, Doubt, DoubtKind, Problem, Signature
-from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.search.draw.facts import why_not_started
+from seatrial.harness.search.draw.facts import has_accepted_no_write, why_not_started
 from seatrial.harness.search.findings.effects import effects_of
 from seatrial.harness.search.findings.examination import Examination, doubts_of
 from seatrial.harness.search.findings.item_evidence import ItemEvidence, Lack, Needs
-from seatrial.harness.trial.judge.conditions import NOTHING_ACKNOWLEDGED
 from seatrial.harness.trial.judge.participation import describe_outsiders, outsiders_in
 
 REASON_CHARACTERS: Final = 600  # A doubt may quote both an answer and a log line.
@@ -60,7 +57,7 @@ class ItemRun:
             doubts=doubts_of(summary),
             ineffective_faults=[doubt for doubt in summary.doubts if doubt.kind is DoubtKind.FAULT_WITHOUT_EFFECT],
             outsiders=describe_outsiders(outsiders) if outsiders else "",
-            has_accepted_no_write=_has_accepted_no_write(summary),
+            has_accepted_no_write=has_accepted_no_write(summary),
         )
 
     @property
@@ -80,14 +77,3 @@ class Gap:
 def why_size_is_unusable(summary: RunSummary, nodes: int) -> str:
     """Return why an item with its own number of nodes does not apply, given that its trial never reached its load."""
     return f"the system does not run with {nodes} nodes: {why_not_started(summary)}"[:REASON_CHARACTERS]
-
-
-def _has_accepted_no_write(summary: RunSummary) -> bool:
-    has_doubt = any(doubt.subject == NOTHING_ACKNOWLEDGED for doubt in summary.doubts)
-    return has_doubt and not has_acknowledged_write(summary)
-
-
-def has_acknowledged_write(summary: RunSummary) -> bool:
-    """A slow cluster may have accepted only the writes of the audit, which are not in the history."""
-    in_audit = any(checker.stats.get(ACKNOWLEDGED_BY) for checker in summary.checkers)
-    return in_audit or total(summary.established, CountKind.WRITES) > 0

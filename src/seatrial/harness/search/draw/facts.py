@@ -11,9 +11,11 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final, Literal
 
+from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY, AUDIT
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.trial.judge.conditions import NOTHING_ACKNOWLEDGED
 from seatrial.harness.trial.runners.deletion_trial import CRASHES
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.facts import Fact, Source, Topic
@@ -27,9 +29,25 @@ TRIALS_TO_TRUST_ENGINE: Final = 12
 
 
 def has_reached_load(run: RunSummary) -> bool:
-    """Return whether a cluster got as far as serving a request, refusing a large value, or being hit by a fault."""
-    has_served = run.acknowledged or run.has_stopped_for(StopKind.LARGE_VALUES_REFUSED)
-    return run.was_checked and bool(has_served or run.faults.injected)
+    """Return whether a cluster got as far as serving a request, refusing a large value, or being hit by a fault.
+
+    One that has only ever refused writes has not, such as a single node that waits for the votes of others.
+    """
+    if run.has_stopped_for(StopKind.LARGE_VALUES_REFUSED):
+        return run.was_checked
+    has_only_refused = has_accepted_no_write(run) and not run.problems
+    return run.was_checked and bool(run.acknowledged or run.faults.injected) and not has_only_refused
+
+
+def has_accepted_no_write(summary: RunSummary) -> bool:
+    has_doubt = any(doubt.subject == NOTHING_ACKNOWLEDGED for doubt in summary.doubts)
+    return has_doubt and not has_acknowledged_write(summary)
+
+
+def has_acknowledged_write(summary: RunSummary) -> bool:
+    """A slow cluster may have accepted only the writes of the audit, which are not in the history."""
+    in_audit = any(checker.stats.get(ACKNOWLEDGED_BY) for checker in summary.checkers)
+    return in_audit or total(summary.established, CountKind.WRITES) > 0
 
 
 def why_not_started(run: RunSummary) -> str:
