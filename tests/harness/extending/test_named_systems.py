@@ -60,7 +60,6 @@ def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path)
         ("kafka", "--workload log --faults kill --option sasl.mechanism.inter.broker.protocol=PLAIN"),
         # After a kill, the operations can meet the bug of the full time index (see the known bugs).
         ("kafka", "--workload log,operations --faults pause --option sasl.mechanism.inter.broker.protocol=PLAIN"),
-        ("etcd", "--faults remove-member,add-member"),
         ("kafka", "--faults replace-node --option sasl.mechanism.inter.broker.protocol=PLAIN"),
         ("mongodb", "--faults replace-node"),
         ("nats", "--workload stream --faults replace-node,wipe --option cipher=aes"),

@@ -36,6 +36,7 @@ REQUEST_S: Final = 10.0
 MEMBERSHIP_S: Final = 40.0
 # A new member starts once it has been added, or else after this time. etcd refuses to add one for up to 5 s.
 ADDED_FIRST_S: Final = 7.0
+CATCH_UP_S: Final = 20.0  # for a learner, once the other faults have ended
 RETRY_S: Final = 0.2
 NOT_A_MEMBER: Final = "not_a_member"  # In a fault's evidence, this is the node that could not be added again.
 NOT_REMOVED: Final = "not_removed"  # This is the node whose removal was never accepted.
@@ -130,7 +131,10 @@ class AddMember(Fault):
                 await self._add_and_promote(cluster, node, over)
             else:
                 await _persistently(partial(add_removed, cluster, node), over)
-            effect.counted["members_added"] += node in cluster.membership.voters
+            if node in cluster.membership.voters:
+                effect.counted["members_added"] += 1
+            else:
+                effect.details["note"] = f"the learner did not catch up within {CATCH_UP_S:g} s: see the system's logs"
 
         changing = asyncio.ensure_future(change())
         try:
@@ -149,7 +153,7 @@ class AddMember(Fault):
         with suppress(TimeoutError):
             await asyncio.wait_for(over.wait(), self.learner_ms / 1000)
         try:
-            await _persistently(catch_up, over, last_timeout=REQUEST_S)
+            await _persistently(catch_up, over, last_timeout=CATCH_UP_S)
         except DeadlineExceeded:  # It stays a learner, and the checks that follow report a replica that is stuck.
             return
         await _persistently(partial(add_removed, cluster, node, operation="promote_learner"), over)
