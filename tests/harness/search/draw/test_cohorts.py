@@ -138,7 +138,8 @@ def test_the_first_cohort_is_shrunk_after_the_first_trial_and_before_a_cohort_wi
     result = search_in(tmp_path / "search", CartsPool(counts_loads, cohort_s=200), budget_s=budget_s)
     runs = [ran for ran in ran_in(tmp_path / "search") if not isinstance(ran.purpose, Item)]
     order = [purpose for purpose, _ in groupby(ran.purpose for ran in runs)]
-    assert order[:5] == [Cohort(0), Drawn(0), Study(), Cohort(1), Drawn(1)]
+    assert order[:4] == [Cohort(0), Drawn(0), Study(), Drawn(1)]
+    assert order[-1] == Cohort(1)  # The opening has used more time than the budget gives the random trials.
     cohorts = [ran.trial for ran in runs if isinstance(ran.purpose, Cohort)]
     assert [(trial.nodes, trial.objects) for trial in cohorts] == [(1, objects), (3, 30)]
     assert "answer-changed in create" in result.findings[0].title
