@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import shlex
 import sys
 from xml.etree import ElementTree
 
@@ -73,6 +74,30 @@ class Sound(unittest.TestCase):
         for number in range(2):
             with self.subTest(number=number):
                 self.assertEqual(number, 0)
+    def test_skips_a_part(self):
+        with self.subTest("runs"): pass
+        with self.subTest("skips"): self.skipTest("later")
+    def test_skips_all_parts(self):
+        with self.subTest("skips"): self.skipTest("later")
+"""
+ERRORS_ELSEWHERE = """
+import asyncio, threading
+
+def fail():
+    raise KeyError("lost")
+
+def test_thread():
+    thread = threading.Thread(target=fail)
+    thread.start()
+    thread.join()
+
+def test_task():
+    async def task():
+        fail()
+    async def main():
+        async with asyncio.TaskGroup() as group:
+            group.create_task(task())
+    asyncio.run(main())
 """
 
 
@@ -110,6 +135,27 @@ def test_a_race_is_named_replayed_and_verified(project):
     assert verified.returncode == 0, json.loads(verified.stdout)
 
 
+def test_a_second_attempt_does_not_hide_a_race(project):
+    first_attempt = "attempts = []\n" + THREADS.replace("FIX", "attempts.append(thread)")
+    project.write("test_a.py", first_attempt.replace("[0, 1]", "[0, 1] or len(attempts) > 2"))
+    result = project.stress(*PYTEST, "-p", "rerunfailures", "--reruns=1", runs=30, options=["-x"])
+    assert [finding["test"] for finding in result["findings"]] == ["test_a.py::test_order"]
+
+
+def test_an_error_of_a_thread_or_a_task_has_its_own_line(project):
+    project.write("test_a.py", ERRORS_ELSEWHERE)
+    findings = project.stress(*PYTEST, "-Werror", runs=1, options=["--together"])["findings"]
+    assert [finding["message"] for finding in findings] == ["test_a.py:5: KeyError: 'lost'"] * 2
+
+
+def test_a_pass_with_a_dead_thread_names_the_option_that_fails_it(project):
+    project.write("test_a.py", ERRORS_ELSEWHERE)
+    result = project.stress(*PYTEST, "-k", "thread", runs=1)
+    assert result["validity"] == "VALID"
+    options = shlex.split(result["notes"][0].partition("; add ")[2])
+    assert project.stress(*PYTEST, "-k", "thread", runs=1, options=options)["validity"] == "INVALID"
+
+
 def test_a_test_that_hangs_is_named_with_its_output(project):
     hang = "def test_a():\n    print('waiting')\n    __import__('threading').Event().wait()\n"
     project.write("test_a.py", hang)
@@ -143,6 +189,8 @@ def test_unittest_has_its_classes_and_subtests(project):
         "Sound.test_parts": "failed",
         "Sound.test_passes": "passed",
         "Sound.test_skips": "skipped",
+        "Sound.test_skips_a_part": "passed",
+        "Sound.test_skips_all_parts": "skipped",
     }
     assert sorted(finding["place"]["line"] for finding in result["findings"]) == [7, 20]
 

@@ -21,6 +21,7 @@ from seatrial.text.terminal import without_colors
 MESSAGE_CHARACTERS_MAX: Final = 1000
 LAST_LINES: Final = 2
 SEARCHED_LINES: Final = 20  # A framework may print its totals after the check that has failed.
+THREAD_DEATH: Final = "Exception in thread"  # as Python, pytest and Java print it
 FOUND_NO_TESTS: Final = (4, 5)  # the statuses of pytest for a missing file, and for an empty selection
 
 
@@ -130,6 +131,7 @@ class Reading:
         expected_failures: The number of the tests in `ran` whose failure would not count.
         usage_error: The message of a runner that has rejected its arguments.
         cached_result: The line in which a tool has reported a stored result.
+        has_unnoticed_death: Whether a thread has died of an exception, although nothing has failed.
         is_incomplete: Whether a failure may have been reported in a part of the output that was not kept.
     """
 
@@ -144,6 +146,7 @@ class Reading:
     expected_failures: int = 0
     usage_error: str = ""
     cached_result: str = ""
+    has_unnoticed_death: bool = False
     is_incomplete: bool = False
 
 
@@ -188,6 +191,7 @@ def read(
         expected_failures=reported.expected_failures if events else _expected_failures_in(output),
         usage_error=usage_error,
         cached_result=" ".join(cached[0].replace("\\t", " ").split()) if cached else "",
+        has_unnoticed_death=not failures and THREAD_DEATH in output,
     )
 
 

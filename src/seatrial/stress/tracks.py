@@ -165,6 +165,7 @@ class Track:
         self.wall_s = self.virtual_s = self.cut_s = self.cut_wall_s = 0.0
         self.first = Reading(ran=0, skipped=case.skipped_by_set_up) if case.skipped_by_set_up else Reading()
         self.is_costly = self.has_exceeded_deadline = self.omits_leak_check = self.has_unread_output = False
+        self.has_unnoticed_death = False
         self.last_line = self.without_template = self.limit = self.later_limit = ""
         self.suspects: tuple[Suspect, ...] = ()
         self.unheld: list[Reading] = []
@@ -271,6 +272,7 @@ class Track:
         self.without_lines.update(run.outcome.execution.unheld)
         self.virtual_s += run.virtual_s
         self.has_unread_output |= run.reading.is_incomplete
+        self.has_unnoticed_death |= run.reading.has_unnoticed_death
         self.observe(run)
         if not run.reading.failures and not self.last_line and not self.case.group:
             self.last_line = "".join(last_lines(run.outcome.output.decode(errors="replace"), 1))

@@ -16,7 +16,7 @@ from seatrial.stress.evidence import Cause, Seen
 from seatrial.stress.judging import JudgedCase, JudgedFailure, verdict_on
 from seatrial.stress.observations import judge_tracks, judged_failures, seen_in
 from seatrial.stress.present.reasons import End, describe_controls, describe_doubt, duration, listed, quoted
-from seatrial.stress.reading import plain
+from seatrial.stress.reading import THREAD_DEATH, plain
 from seatrial.stress.reports import without_events
 from seatrial.stress.result import (
     CaseResult,
@@ -53,7 +53,8 @@ def result_of(
         cases += _cases_of(program, judged_program.cases, reported, end)
     validity = verdict_on(judged, ended_early=bool(problem))
     suite.leave_out("leak check", sum(track.omits_leak_check for one in programs for track in one.tracks))
-    notes = [*suite.notes, *_notes_on_limits(programs), *_notes_on_starts(programs), *_notes_on_subtests(failures)]
+    notes = [*_notes_on_deaths(programs), *suite.notes, *_notes_on_limits(programs)]
+    notes += [*_notes_on_starts(programs), *_notes_on_subtests(failures)]
     tracks = [one for program in programs for track in program.tracks for one in (track, *track.subtests)]
     notes += _notes_on_languages(tracks)
     least = _least_schedules(tracks) if end is End.USUAL else None
@@ -276,6 +277,11 @@ def _notes_on_failure(inquiry: Inquiry, judged: JudgedFailure) -> Iterator[str]:
 def _has_only_passed(track: Track) -> bool:
     has_run = track.schedules > 0 and not track.ran_no_test
     return has_run and not track.suspects
+
+
+def _notes_on_deaths(programs: Sequence[ProgramTracks]) -> Iterator[str]:
+    if names := [track.case.name for program in programs for track in program.tracks if track.has_unnoticed_death]:
+        yield f"{listed(names)} passed although a thread died of an exception; add --fail-on '{THREAD_DEATH}'"
 
 
 def _notes_on_limits(programs: Sequence[ProgramTracks]) -> Iterator[str]:

@@ -108,6 +108,7 @@ def _end_idle_native_threads() -> None:
 
 def describe(error: BaseException) -> dict[str, object]:
     """Return the message of an exception, and the innermost line of the project in its traceback."""
+    error = _origin_of(error)
     frames = list(traceback.walk_tb(error.__traceback__))
     places = [(frame, line) for frame, line in frames if _is_of_project(frame)] or frames
     lines = "".join(traceback.format_exception_only(type(error), error)).strip().splitlines()
@@ -117,6 +118,20 @@ def describe(error: BaseException) -> dict[str, object]:
         frame, line = places[-1]
         fields.update(file=frame.f_code.co_filename, line=line or 0)
     return fields
+
+
+def _origin_of(error: BaseException) -> BaseException:
+    """Return the error of a task or a thread, if a group or a library has only passed it on."""
+    if type(error).__name__.endswith("ExceptionGroup") and hasattr(error, "exceptions"):
+        first = _origin_of(error.exceptions[0])
+        return first if _has_frame_of_project(first) else error
+    if error.__cause__ and _has_frame_of_project(error.__cause__) and not _has_frame_of_project(error):
+        return _origin_of(error.__cause__)
+    return error
+
+
+def _has_frame_of_project(error: BaseException) -> bool:
+    return any(_is_of_project(frame) for frame, _ in traceback.walk_tb(error.__traceback__))
 
 
 def _is_of_project(frame: FrameType) -> bool:

@@ -15,6 +15,7 @@ from seatrial_events import Channel, await_selection, describe, selection
 
 USAGE_ERRORS = ("UsageError", "ConftestImportFailure")
 USAGE_ERROR_STATUS = 4
+RETRYING_PLUGINS = ("rerunfailures", "flaky", "pytest-retry")
 hook = HookimplMarker("pytest")
 
 
@@ -71,6 +72,7 @@ class Selector:
             for name in names:
                 self._channel.send("listed", name)
             return True
+        _switch_off_retries(config.pluginmanager)
         wanted = await_selection()
         if wanted not in names:  # The names of its parameters differ between runs, so all of them run.
             wanted, names = wanted.partition("[")[0], [name.partition("[")[0] for name in names]
@@ -80,6 +82,12 @@ class Selector:
             self._channel.reject_missing(wanted)
             sys.modules["pytest"].exit("no such test", USAGE_ERROR_STATUS)
         return None
+
+
+def _switch_off_retries(plugins: Any) -> None:
+    """A second attempt would hide the failure of a schedule. The plugins have already added their options and marks."""
+    for name in filter(plugins.hasplugin, RETRYING_PLUGINS):
+        plugins.unregister(name=name)
 
 
 def _runs_below_coverage() -> bool:

@@ -66,11 +66,12 @@ class Reporter:
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
+        self._outcomes_of_subtests: set[str] = set()
 
     def attached_to(self, result: Any) -> Any:
         listeners: dict[str, Callable[..., None]] = {
             "startTest": lambda test: self._send("started", test),
-            "stopTest": lambda test: self._send("ended", test),
+            "stopTest": self._send_end,
             "addSuccess": lambda test: self._send("passed", test),
             "addSkip": lambda test, reason: self._send("skipped", test),
             "addExpectedFailure": lambda test, err: self._send("expected", test),
@@ -82,6 +83,13 @@ class Reporter:
         for name, listener in listeners.items():
             setattr(result, name, _calling_first(listener, getattr(result, name)))
         return result
+
+    def _send_end(self, test: Any) -> None:
+        """If a subtest was skipped, unittest gives its test no outcome, although other subtests may have run."""
+        outcomes, self._outcomes_of_subtests = self._outcomes_of_subtests, set()
+        if "skipped" in outcomes:  # A test that has failed stays failed.
+            self._send("passed" if "passed" in outcomes else "skipped", test)
+        self._send("ended", test)
 
     def _send_subtest(self, test: Any, subtest: Any, err: Any) -> None:
         if err is None:
@@ -97,7 +105,10 @@ class Reporter:
 
     def _send(self, event: str, test: Any, **fields: object) -> None:
         name = test.test_case.id() if type(test).__name__ == "_SubTest" else test.id()
-        self._channel.send(event, name, subtest=test.id()[len(name) :].strip(), **fields)
+        subtest = test.id()[len(name) :].strip()
+        if subtest:
+            self._outcomes_of_subtests.add(event)
+        self._channel.send(event, name, subtest=subtest, **fields)
 
 
 def _calling_first(listener: Callable[..., None], method: Callable[..., Any]) -> Callable[..., Any]:
