@@ -135,6 +135,21 @@ def test_a_race_is_named_replayed_and_verified(project):
     assert verified.returncode == 0, json.loads(verified.stdout)
 
 
+def test_a_test_is_named_from_the_current_directory_and_not_from_the_root_of_pytest(project):
+    project.write("part/pytest.ini", "[pytest]")
+    project.write("part/test_a.py", "def test_a(): pass\ndef test_b(): assert False\n")
+    result = project.stress(*PYTEST, "part", runs=1)
+    states = {case["name"]: case["state"] for case in result["cases"]}
+    assert states == {"part/test_a.py::test_a": "passed", "part/test_a.py::test_b": "failed"}
+
+
+def test_a_plugin_that_breaks_the_listing_is_the_cause(project):
+    project.write("conftest.py", "def pytest_collection_modifyitems(): raise KeyError('broken')")
+    project.write("test_a.py", "def test_a(): pass")
+    result = project.stress(*PYTEST, runs=1)
+    assert (result["validity"], "KeyError: 'broken'" in result["reason"]) == ("UNKNOWN", True)
+
+
 def test_a_second_attempt_does_not_hide_a_race(project):
     first_attempt = "attempts = []\n" + THREADS.replace("FIX", "attempts.append(thread)")
     project.write("test_a.py", first_attempt.replace("[0, 1]", "[0, 1] or len(attempts) > 2"))

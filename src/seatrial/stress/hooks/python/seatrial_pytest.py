@@ -62,12 +62,16 @@ class Selector:
         if os.path.isfile(file):
             session.config.args = [file]
 
+    def pytest_internalerror(self, excinfo: Any) -> None:
+        if self._channel.lists:
+            self._channel.send("failed", message=f"an internal error of pytest: {excinfo.exconly()}")
+
     @hook(tryfirst=True)
     def pytest_runtestloop(self, session: Any) -> bool | None:
         config = session.config
         if config.option.collectonly or (session.testsfailed and not config.option.continue_on_collection_errors):
             return None
-        names = [config.cwd_relative_nodeid(item.nodeid) for item in session.items]
+        names = [_name_of(item.nodeid, config) for item in session.items]
         if self._channel.lists:
             for name in names:
                 self._channel.send("listed", name)
@@ -82,6 +86,14 @@ class Selector:
             self._channel.reject_missing(wanted)
             sys.modules["pytest"].exit("no such test", USAGE_ERROR_STATUS)
         return None
+
+
+def _name_of(nodeid: str, config: Any) -> str:
+    """Return a node ID as the user would type it. The argument of pytest's own method differs between its versions."""
+    file, separator, rest = nodeid.partition("::")
+    if not file:
+        return nodeid
+    return os.path.relpath(config.rootpath / file, config.invocation_params.dir) + separator + rest
 
 
 def _switch_off_retries(plugins: Any) -> None:
@@ -157,7 +169,7 @@ class Reporter:
         self._send("ended" if outcome == "failed" else outcome, nodeid)
 
     def _send(self, event: str, nodeid: str, **fields: object) -> None:
-        self._channel.send(event, self._config.cwd_relative_nodeid(nodeid), **fields)
+        self._channel.send(event, _name_of(nodeid, self._config), **fields)
 
 
 def _subtest_of(report: Any) -> str:
