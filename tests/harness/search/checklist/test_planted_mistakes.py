@@ -104,8 +104,11 @@ def run_items(directory, names, old="", new="", *, has_status=True, features=Non
 
 @pytest.mark.parametrize("has_status", [True, False])
 @pytest.mark.sampled(1)
-def test_the_sound_store_passes_every_item(engine, tmp_path, has_status):
+def test_the_sound_store_passes_every_item_that_applies(engine, tmp_path, has_status):
     items = run_items(tmp_path, CHECKLIST, has_status=has_status)
+    if not has_status:
+        replaced = items.pop("member-replaced")
+        assert replaced.state == "not tested" and replaced.detail.startswith("it requires a status")
     assert not {name: item.detail for name, item in items.items() if item.state != "passed"}
     assert not [item.detail for item in items.values() if "without nodes" in item.detail]
     assert items["leader-killed"].detail.count("without node") == 1
