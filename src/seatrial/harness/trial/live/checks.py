@@ -192,9 +192,10 @@ class LiveChecks:
             return reason
         collected = self.run.collected
         with collected.stopping_at_bad_extension():
+            omission: str = ENDED_EARLY
             async with collected.cut_short_if_ending(row.check.summary):
-                return await row.observe() or ""
-            return ENDED_EARLY
+                omission = await row.observe() or ""
+            return omission  # noqa: RET504  # A check that is cut short assigns nothing.
         return "the client failed"
 
     def _has_operations(self) -> bool:

@@ -93,7 +93,8 @@ def _name_of(nodeid: str, config: Any) -> str:
     file, separator, rest = nodeid.partition("::")
     if not file:
         return nodeid
-    return os.path.relpath(config.rootpath / file, config.invocation_params.dir) + separator + rest
+    path: str = os.path.relpath(config.rootpath / file, config.invocation_params.dir)
+    return path + separator + rest
 
 
 def _switch_off_retries(plugins: Any) -> None:
