@@ -546,6 +546,27 @@ class Shy(Fault):
     run_simulated(scenario)
 
 
+@pytest.mark.parametrize(("episode", "effects"), [(0, [False, True]), (None, [False] * 4)])
+def test_only_a_generated_fault_is_retried_with_its_broadest_settings(episode, effects, tmp_path: Path) -> None:
+    source = tmp_path / "late.py"
+    source.write_text(
+        """from seatrial.api import Effect, Fault
+class Late(Fault):
+    takes_out = False
+    broadest = {"nth": 1}
+    nth: int = 1
+    async def inject(self, cluster, nodes, rng):
+        yield Effect(bit=self.nth == 1)
+"""
+    )
+
+    async def scenario(cluster: Cluster) -> None:
+        late = planned(f"{source}:Late", duration_ms=10, settings={"nth": 10}, ordered=True, episode=episode)
+        assert [event.bit for event in await run(cluster, late) if event.type == "heal"] == effects
+
+    run_simulated(scenario)
+
+
 @pytest.mark.full
 @pytest.mark.parametrize("is_slow", [False, True])
 def test_a_node_that_outlives_its_grace_period_is_killed_and_restarted(tmp_path, is_slow):

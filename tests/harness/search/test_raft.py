@@ -70,6 +70,15 @@ def test_requests_reach_a_successor_while_the_clients_wait_for_the_old_leader(ra
 
 
 @pytest.mark.full
+def test_the_preemption_of_a_single_threaded_program_is_not_retried(raft, result_of, tmp_path):
+    preempt = {"kind": "preempt", "target": "all", "at_us": 500_000, "duration_us": 500_000}
+    (tmp_path / "plan.toml").write_text(tomli_w.dumps({"plan": [preempt]}))
+    options = ("--env", "exact", "--no-bundle", "--plan", "plan.toml", "--duration", "2s", "--rate", 50)
+    verdict = result_of("run", *raft("none"), *options)
+    assert (verdict["validity"], verdict["faults"]["injected"]["preempt"]) == ("UNKNOWN", 1)
+
+
+@pytest.mark.full
 def test_an_absence_a_tail_and_a_stall_end_when_they_have_been_observed(raft, result_of, tmp_path):
     """The fixed plan has an absence, a flood, and an absence of a majority, in which no write can succeed."""
     backlog = {"kind": "kill", "load": "backlog-then-quiet", "until": {"writes": 200, "delay_us": 500_000}}

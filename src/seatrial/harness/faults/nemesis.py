@@ -37,6 +37,7 @@ from seatrial.harness.faults.membership import MembershipUnchanged
 from seatrial.harness.faults.observer import Observer
 from seatrial.harness.faults.outages import Never, Outages, Stopped, Unassumed
 from seatrial.harness.faults.plan import BACKLOGS, SERVED_LOADS, FaultPlan, Load, PlannedFault
+from seatrial.harness.faults.process import Preempt
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.round_runner import ActiveFault, RoundRunner
 from seatrial.harness.faults.rounds import RoundOutcome, Rounds, decisive_among
@@ -54,6 +55,7 @@ HEAL_TIMEOUT_S = 30.0
 PATIENCE_S = 15.0
 AGAIN_S = 0.2  # retry interval for a fault that could not start
 CHANCES = 3  # extra attempts for a kind that was injected but never took effect
+NOT_RETRIED = (*ENCLOSING, Preempt.name)  # Preemption never has an effect on a single-threaded program.
 # An ordered fault may wait for other nodes to come back, or for a majority. After this long, the later faults proceed
 # without it, because they may be what it is waiting for.
 BLOCKED_S = 2.0
@@ -174,10 +176,10 @@ class _Nemesis:
         event are retried only if the clients were idle. Storms, rounds and endings are not retried.
         """
         found = self._missed_by_idle_clients() | {
-            planned.kind: planned
+            planned.kind: planned if planned.episode is None else planned.broadened()  # A user's settings hold.
             for number, planned in enumerate(plan.faults)
             if isinstance(planned.target, str)
-            and not (planned.when or planned.kind in ENCLOSING or self._is_part_of_ending(number))
+            and not (planned.when or planned.kind in NOT_RETRIED or self._is_part_of_ending(number))
             and self._bit.get(by_name(planned.kind).name) is False
         }
         for kind in list(self._postponed):  # The nodes may have begun to store data since.

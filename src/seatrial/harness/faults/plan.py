@@ -128,6 +128,10 @@ class PlannedFault:
         """Return the fault object. Raises ValueError."""
         return build_fault(self.kind, self.settings)
 
+    def broadened(self) -> PlannedFault:
+        """Return this fault with the settings under which it is most likely to take effect."""
+        return replace(self, settings={**self.settings, **by_name(self.kind).broadest})
+
     def parts(self) -> list[Fault]:
         """Return the fault object, or for a storm or rounds those that they may inject. Raises ValueError."""
         fault = self.build()
@@ -407,7 +411,7 @@ def spare_faults(choices: Sequence[Choice], seed: int, tells_leader: bool) -> li
         leader = Target.LEADER if tells_leader and {Target.LEADER, Target.HALF} & set(kind.targets) else None
         target = choice.target or (Target.ALL if kind.needs == "clients" else leader)
         fault = plan_one(Choice(choice.kind, target), 0, STEADY, Rng(seed).child(f"spare/{number}"), tells_leader)
-        spares.append(replace(fault, settings={**fault.settings, **kind.broadest}))
+        spares.append(fault.broadened())
     return spares
 
 

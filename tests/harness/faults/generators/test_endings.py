@@ -72,6 +72,13 @@ def test_it_follows_a_full_heal_if_the_recovery_may_need_the_absent_nodes(limits
     assert ended and all(episode.faults[0].ending for episode in ended)
 
 
+@pytest.mark.parametrize(("crash_us", "follows_heal"), [(600_000, True), (100_000, False)])
+def test_it_follows_a_full_heal_if_no_node_runs_at_the_end_of_the_episode(crash_us, follows_heal):
+    crash = replace(KILL.faults[0], target=Target.ALL, duration_us=crash_us)
+    ended = [episode for episode in drawn(episode=Episode(faults=[crash, *KILL.faults])) if endings_among([episode])]
+    assert {episode.faults[0].ending for episode in ended} == {follows_heal}
+
+
 @pytest.mark.parametrize(
     ("changes", "message"),
     [

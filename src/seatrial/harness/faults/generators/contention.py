@@ -53,9 +53,7 @@ def _preemption(choice: Choice, setting: Setting, rng: Rng) -> PlannedFault:
     if not setting.has_engine:
         # Without the engine, throttling the CPU interrupts the threads. It may slow down a majority of the nodes.
         return beyond_budget(replace(fault, settings=THROTTLE))
-    # Preemption has no effect on a single-threaded program. Listing the nodes by id keeps it from being retried then.
-    all_node_ids = tuple(range(1, setting.nodes + 1))
-    return replace(fault, target=choice.target or all_node_ids)
+    return fault
 
 
 def _crash(kind: str, at_us: int, setting: Setting, rng: Rng) -> PlannedFault:

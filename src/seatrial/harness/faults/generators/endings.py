@@ -60,7 +60,7 @@ def with_endings(episodes: Sequence[Episode], scope: Scope, rng: Rng) -> list[Ep
         stream = rng.child(f"ending {number}")
         if members < 3 or episode.load in QUIET_LOADS or not stream.chance(SHARE):
             ended.append(episode)
-        elif _may_skip_the_heal(episode, setting):
+        elif _may_skip_the_heal(episode, setting) and not _ends_with_all_stopped(episode):
             ended.append(replace(episode, faults=[*episode.faults, *_ending(episode.faults, scope, stream)]))
         else:
             alone = _ending((), scope, stream)
@@ -84,6 +84,12 @@ def _may_skip_the_heal(episode: Episode, setting: Setting) -> bool:
     if any({Trait.ERASES_DATA, Trait.CHANGES_MEMBERS}.intersection(kind.traits) for kind in kinds):
         return False
     return set(TOTAL_CRASHES) <= set(setting.survives_on_all_nodes) and not setting.is_leaderless
+
+
+def _ends_with_all_stopped(episode: Episode) -> bool:
+    """Only a running node can be chosen to stay away, so an ending could not begin during such an episode."""
+    last_faults = [fault for fault in episode.faults if end_us([fault]) == end_us(episode.faults)]
+    return any(is_crash(fault) and fault.target is Target.ALL for fault in last_faults)
 
 
 def _ending(before: Sequence[PlannedFault], scope: Scope, rng: Rng) -> list[PlannedFault]:
