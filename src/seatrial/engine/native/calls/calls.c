@@ -1,4 +1,4 @@
-/* What happens at each system call. A call that is not listed here, or allowed in launch.c, ends the run. */
+/* What happens at each system call. A known call that is not listed here, or allowed in launch.c, ends the run. */
 #include "calls/calls.h"
 #include "files/files.h"
 #include "guest/control.h"
