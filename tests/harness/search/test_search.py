@@ -109,7 +109,8 @@ def test_a_store_that_never_serves_again_is_a_finding_that_can_be_accepted(ledge
     result = result_of("search", *options, "--out", "first", "--junit", "first.xml")
     (finding,) = result["findings"]
     assert (finding["title"], finding["faults"]) == ("no-recovery after kill", 1)
-    assert 'node 1 logged "the journal is locked"' in finding["story"][-1]
+    *_, anomaly, node = finding["story"]
+    assert 'node 1 logged "the journal is locked"' in anomaly and node.startswith("node 1: running")
     assert "<failure" in (tmp_path / "first.xml").read_text()
     assert "no-recovery after kill" in (tmp_path / result["report"]).read_text()
     stored = (tmp_path / result["findings_file"]).read_text()
