@@ -190,13 +190,16 @@ class LiveChecks:
             return Nothing.TO_EXAMINE
         if reason := obstacle or self._obstacle_to(row):
             return reason
-        collected = self.run.collected
-        with collected.stopping_at_bad_extension():
-            omission: str = ENDED_EARLY
-            async with collected.cut_short_if_ending(row.check.summary):
-                omission = await row.observe() or ""
-            return omission  # noqa: RET504  # A check that is cut short assigns nothing.
-        return "the client failed"
+        outcome: str | Nothing | None = "the client failed"
+        with self.run.collected.stopping_at_bad_extension():
+            outcome = await self._observe_until_cut(row)
+        return outcome or ""
+
+    async def _observe_until_cut(self, row: Row) -> str | Nothing | None:
+        outcome: str | Nothing | None = ENDED_EARLY
+        async with self.run.collected.cut_short_if_ending(row.check.summary):
+            outcome = await row.observe()
+        return outcome  # noqa: RET504  # A check that is cut short assigns nothing.
 
     def _has_operations(self) -> bool:
         return self.operations.is_needed
