@@ -162,9 +162,16 @@ def test_builtin_is_another_name_of_the_built_in_server(capsys):
     assert dry_run(capsys, "trial.toml")[0]["system"] == "own"
 
 
+@pytest.mark.parametrize("arguments", [[], ["--help"]])
+def test_the_help_leads_with_the_three_commands_of_the_readme(arguments, capsys):
+    run_arguments(arguments)
+    first_words = [line.split()[0] for line in capsys.readouterr().out.splitlines()[:24] if line[:3].strip()]
+    assert [word for word in first_words if word in COMMANDS][:3] == ["stress", "search", "library"]
+
+
 def test_the_help_groups_all_commands_and_hides_old_aliases(capsys):
     run_arguments(["--help"])
-    lines = capsys.readouterr().out.partition("Find bugs:")[2].splitlines()
+    lines = capsys.readouterr().out.partition("Start here:")[2].splitlines()
     assert [line.split()[0] for line in lines if line[:3].strip() and line[0] == " "] == list(COMMANDS)
     assert list(COMMANDS) == " ".join(COMMAND_SECTIONS.values()).split()
     run_arguments(["run", "--help"])

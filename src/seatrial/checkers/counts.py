@@ -108,7 +108,7 @@ def _faults(counts: Iterable[Count]) -> str:
 def describe_counts(counts: Sequence[Count]) -> str:
     """Return the few counts that say most about a run or a search, or "" if all of them are zero."""
     figures = [
-        (total(counts, CountKind.ROUNDS), "round", "with a leader and all writes"),
+        (total(counts, CountKind.ROUNDS), "fault-and-write step", "with a leader and all writes"),
         (total(counts, CountKind.READ_AFTER_CRASH), "write", "read back after a crash"),
         (total(counts, CountKind.FAILOVERS), "failover", "with writes on both sides"),
         (

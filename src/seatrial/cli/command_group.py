@@ -6,8 +6,9 @@ import click
 
 # The headings of `seatrial --help`.
 COMMAND_SECTIONS = {
-    "Find bugs": "doctor run search stress merge debug verify explore check",
-    "Tools": "up proxy view report list zoo docs examples library schema",
+    "Start here": "stress search library",
+    "Find bugs and verify fixes": "doctor run merge debug verify explore check",
+    "Tools": "up proxy view report list zoo docs examples schema",
     "The built-in server": "serve members sim",
 }
 

@@ -103,7 +103,7 @@ def command_line() -> CommandGroup:
     ]
     order = " ".join(COMMAND_SECTIONS.values()).split()
     group = CommandGroup(
-        help="Fault-injection testing for distributed systems: start a cluster, inject faults and check the history.",
+        help="Find bugs in distributed and concurrent systems, with thread schedules and fault injection.",
         commands=sorted(commands, key=lambda command: order.index(str(command.name))),
     )
     return click.version_option(__version__, message="seatrial %(version)s", help="Print the version.")(group)

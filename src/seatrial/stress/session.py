@@ -241,8 +241,8 @@ class Session:
         if left_s >= round_s:
             return f"{left_s:,.0f} s left" if left_s < math.inf else ""
         if round_s < 1:  # The time of a follow-up is not known.
-            return "finishing the first round"
-        return f"at least {round_s:,.0f} s left in the first round"
+            return "finishing the schedules that a verdict needs"
+        return f"at least {round_s:,.0f} s until a verdict"
 
 
 def _activity_of(task: Task) -> str:

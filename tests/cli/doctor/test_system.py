@@ -233,11 +233,26 @@ def test_a_crash_without_a_fault_is_a_probable_bug(tmp_path, capsys):
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_each_wait_is_announced_even_if_the_cluster_then_fails(tmp_path, capsys):
+def test_a_failure_shows_the_last_wait_and_the_verbatim_responses(tmp_path, capsys):
     assert run_arguments(["doctor", "--system", describe(tmp_path, "crash"), "--nodes", "2", "--workload", "set"]) == 1
     lines = [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
-    waits = [line for line in lines if line.startswith("waiting for")]
-    assert waits[0] == "waiting for the nodes to become ready" and "the workload set" in waits[-1]
+    assert "last step waiting for the first requests of the workload set" in lines
+    assert 'answer: {"leader": 1}' in lines
+
+
+def test_results_are_printed_without_json_and_waits_until_there_is_a_problem(capsys):
+    report = Report(quiet=False)
+    reply = 'node 2: HTTP 503 {"error": {"code": "no {leader}"}, "hint": "cut o\n  it counts as refused'
+    report.wait_for("the nodes to become ready")
+    report.add("status", 'node 1: leader\n  answer: {"leader": 1}', brief="node 1: leader")
+    report.add("reply", reply)
+    assert " ".join(capsys.readouterr().out.split()) == (
+        'status node 1: leader reply node 2: HTTP 503 (error=(code="no {leader}"), hint="cut o it counts as refused'
+    )
+    assert report.entries["reply"] == [reply]
+    report.show_details()
+    details = capsys.readouterr().out
+    assert '{"leader": 1}' in details and '{"error"' in details and "waiting for the nodes" in details
 
 
 @pytest.mark.slow

@@ -56,7 +56,7 @@ def seeds_in(root, purpose):
 
 
 def about_rounds(result):
-    return [text for text in result.not_tested if "round" in text]
+    return [text for text in result.not_tested if "fault-and-write step" in text]
 
 
 def rounds_of(trial):
@@ -131,7 +131,8 @@ def test_rounds_replace_no_counted_trial_that_valid_still_needs(tmp_path):
 def test_a_search_without_rounds_says_why_unless_its_system_never_has_any(attributes, trials, reason, tmp_path):
     result = search_in(tmp_path / "a", pool_with(**attributes), runs=12)
     assert len(seeds_in(tmp_path / "a", DrawnRounds)) == trials
-    assert [text.startswith(f"rounds, because {reason}") for text in about_rounds(result)] == [True] * bool(reason)
+    expected = f"fault-and-write steps, because {reason}"
+    assert [text.startswith(expected) for text in about_rounds(result)] == [True] * bool(reason)
 
 
 def test_resumed_and_merged_searches_continue_with_other_rounds(tmp_path):
@@ -186,4 +187,6 @@ def test_rounds_do_not_show_an_accepted_bug_under_another_signature(accepted, av
     result = search_in(tmp_path / "b", PoolWithRounds(rule), runs=10, plans=plans, findings=findings)
     assert result.validity == "VALID"
     assert seeds_in(tmp_path / "b", DrawnRounds)
-    assert about_rounds(result) == [f"rounds with {avoided}, because an accepted finding has such a fault"]
+    assert about_rounds(result) == [
+        f"fault-and-write steps with {avoided}, because an accepted finding has such a fault"
+    ]

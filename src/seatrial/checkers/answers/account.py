@@ -105,7 +105,7 @@ def doubts_of_single_run(comparison: Comparison, *, needs_survival: bool) -> Ite
     if needs_survival and has_lasting_objects and comparison.objects.keys and not comparison.has_spanned_fault:
         yield (
             "no object was compared across a fault, because none was read before and after one without a change in "
-            "between, such as one that names no object; use `seatrial search`, or a plan with episodes"
+            "between, such as one that names no object; use `seatrial search`, or the key `episode` in a plan"
         )
 
 
@@ -113,7 +113,7 @@ def _for_lack_of_evidence(comparison: Comparison, allowed: Collection[str]) -> I
     """Yield each kind of difference for which a stored run has not made the readings or the twins that decide it."""
     summaries = {one.signature: summary_of(one) for one in comparison.undecided()}
     for signature, key in comparison.twins.undecided().items():
-        summaries.setdefault(signature, f"{key} differs from its twin ({signature.error})")
+        summaries.setdefault(signature, f"{key} differs from a copy that got no fault ({signature.error})")
     for read in comparison.pairs.listings.incomparable():  # No episode may have been free of racing changes.
         summaries.setdefault(Signature(ANSWER_CHANGED, read), f"{read} may have changed in a fault")
     for signature, summary in summaries.items():
@@ -141,7 +141,7 @@ def _ended_by_expiry(mismatch: Mismatch) -> str:
 def _undecided_expiries(comparison: Comparison) -> Iterator[Omission]:
     for read, count in Counter(question.read for question in comparison.expiries.undecided).items():
         text = f"not decided: whether {plural(count, 'object')} of {read} had merely expired during a fault"
-        text += ", because no twin could show that"
+        text += ", because no copy without a fault could show that"
         if error := comparison.expiries.refusals.get(read):
             text += f"; if the error {error!r:.80} means that an object has expired, let the read return None or 404"
         yield Omission(text, OmissionKind.CHECK, f"expiry of {read}")

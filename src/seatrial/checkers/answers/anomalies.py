@@ -214,7 +214,8 @@ def _circumstances(finding: Finding) -> str:
         return answered
     if mismatch.is_beyond_expiry:
         later = f"it was {actual_text}" if actual else "the read failed"
-        return f"the answer was {expected_text}, and later {later}, which a twin of the same age does not explain"
+        unexplained = "which a copy of the same age without a fault does not explain"
+        return f"the answer was {expected_text}, and later {later}, {unexplained}"
     if actual is None:
         return f"{quiet}the read still failed, although its last answer had been {expected_text}"
     if name == ANSWER_CHANGED or not mismatch.may_be_lag:

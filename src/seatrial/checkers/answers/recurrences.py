@@ -122,7 +122,7 @@ class Recurrences:
             first_mismatch = findings[0].mismatch
             if self._is_excused(RepeatedFault(first_mismatch.question.read, first_mismatch.observed, outcomes)):
                 for mismatch in (one.mismatch for one in self._found.pop(signature).values()):
-                    circumstance = "across a fault, but not in a twin for which the fault was repeated"
+                    circumstance = "across a fault, but not in a copy for which the fault was repeated"
                     self._habits[mismatch.question.read].learn(Reason.DRIFTS, mismatch.differences, circumstance)
         for first, *_, last in (one for one in self._replies.values() if len(one) > 1):
             if first.answers and last.answers:

@@ -168,16 +168,18 @@ class Twins:
     def omissions(self) -> Iterator[Omission]:
         """Yield the fields and the objects that the experiments have left out or undecided."""
         if self._was_cut_short:
-            yield Omission("not decided: a comparison with twins ran out of time", OmissionKind.CHECK, "twins")
+            text = "not decided: a comparison with copies that got no fault ran out of time"
+            yield Omission(text, OmissionKind.CHECK, "twins")
         for operation in self._declared:
             if paths := self._varying[operation]:
-                text = f"{listed(paths)} of {operation} with that of a twin, because it differed without a fault"
+                text = f"{listed(paths)} of {operation} with that of a copy, because it differed without a fault"
                 yield not_compared(text, f"{operation}: varying between twins")
         for operation in sorted(self._skipping):
-            text = f"an object with its twin after {operation} had skipped some numbers, as it may after a fault"
+            text = f"an object with its copy after {operation} had skipped some numbers, as it may after a fault"
             yield not_compared(text, f"{operation}: skipping")
         for signature, key in self.undecided().items():
-            text = f"not decided: {key} differs from its twin ({signature.error}), perhaps not because of a fault"
+            text = f"not decided: {key} differs from a copy that got no fault ({signature.error})"
+            text += ", perhaps not because of a fault"
             yield Omission(text, OmissionKind.CHECK, f"twins for {signature.error}")
 
     def undecided(self) -> dict[Signature, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import textwrap
 from collections.abc import Mapping, Sequence
@@ -15,6 +16,21 @@ from seatrial.text.wording import plural
 
 TO_BE_COPIED: Final = ("add", "command", "file", "logs", "report")  # The terminal wraps these kinds of entry.
 REPLAY: Final = "replay: "
+JSON_START: Final = re.compile(r'\[?\{\s*["}]')
+JSON_PART: Final = re.compile(r'"((?:[^"\\]|\\.)*)"(\s*:\s*)?|[{}]')
+
+
+def without_json(text: str) -> str:
+    """Rewrite the JSON object at the end of each line as `name=value`. It may have been cut off at any place."""
+
+    def rewrite(part: re.Match[str]) -> str:
+        return f"{part[1]}=" if part[2] else {"{": "(", "}": ")"}.get(part[0], part[0])
+
+    lines = []
+    for line in text.splitlines():
+        start = match.start() if (match := JSON_START.search(line)) else len(line)
+        lines.append(line[:start] + JSON_PART.sub(rewrite, line[start:]))
+    return "\n".join(lines)
 
 
 def format_entry(kind: str, text: str) -> str:

@@ -33,10 +33,11 @@ from seatrial.checkers.txn.levels import STRONGEST
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.cli.doctor.behavior import try_operations
 from seatrial.cli.doctor.checklist import advice_on, probed_facts, run_checklist
-from seatrial.cli.doctor.ending import format_ending, format_entry
+from seatrial.cli.doctor.ending import format_ending
 from seatrial.cli.doctor.habits import find_habits, format_lines, watch_s_for
 from seatrial.cli.doctor.outsiders import joining_problem
 from seatrial.cli.doctor.replies import replies_of_followers
+from seatrial.cli.doctor.report import Report
 from seatrial.cli.doctor.restarts import stumbles_at_restart
 from seatrial.env import RealClock, Rng
 from seatrial.exit_status import EXIT_STATUS
@@ -118,52 +119,6 @@ OWN_MODEL: Final = (
 )
 
 
-class Report:
-    """The results by kind, such as "command" or "problem". Unless `quiet` is set, each is printed when it is added."""
-
-    def __init__(self, *, quiet: bool, is_editable: bool = False) -> None:
-        self.is_editable = is_editable  # whether the description is the user's own
-        self.entries: dict[str, list[str]] = {"problem": []}
-        self._quiet = quiet
-        self.has_formed = False
-        self.has_invalid_trial = False
-        self.has_stale_reads = False
-        self.lacks_exceptions = False  # for the habits of its reads
-        self.has_one_server = False  # although the description does not say so
-        self.workloads: tuple[str, ...] = ()  # those that replace the default ones
-        self.settings: list[str] = []  # the lines that the description should get
-
-    @property
-    def may_need_namespaces(self) -> bool:
-        """Whether the nodes were started but formed no cluster."""
-        return "command" in self.entries and not self.has_formed
-
-    @property
-    def validity(self) -> str:
-        if self.has_invalid_trial or "bug" in self.entries:
-            return "INVALID"
-        return "UNKNOWN" if self.entries["problem"] else "VALID"
-
-    def add(self, kind: str, text: str) -> None:
-        self.entries.setdefault(kind, []).append(text)
-        self.announce(kind, text)
-
-    def suggest(self, line: str) -> None:
-        """Print a line for the description at once. The last entry under `add` lists all such lines together."""
-        key = line.partition("=")[0]
-        if line not in self.settings:
-            self.settings = [*(other for other in self.settings if other.partition("=")[0] != key), line]
-            self.announce("add", line)
-
-    def wait_for(self, what: str) -> None:
-        self.announce("waiting", f"for {what}")
-
-    def announce(self, kind: str, text: str) -> None:
-        """Print a line that is no result, and so is not part of the JSON."""
-        if not self._quiet:
-            print(format_entry(kind, text), flush=True)
-
-
 def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     """Check the system that these fields of `Trial` name. Return the exit status of its verdict.
 
@@ -172,7 +127,11 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     if options.get("environment") == SIMULATED.name:
         raise BadTrial("doctor examines real processes: use --env local, netns or exact")
     trial = resolve({"seed": 1, **options, "faults": (), "duration_s": TRIAL_S, "bundle": False})
-    report = Report(quiet=json, is_editable=not is_named(trial.system))
+    with closing(Report(quiet=json, is_editable=not is_named(trial.system))) as report:
+        return _check_system(options, trial, report, json=json)
+
+
+def _check_system(options: Mapping[str, Any], trial: Trial, report: Report, *, json: bool) -> int:
     prepared = Prepared.of(trial)
     _report_ignored_level(prepared, report)
     for text in file_warnings_of(prepared.driver):
@@ -208,6 +167,9 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
                 _report_settings(prepared, report)
                 print(format_ending(trial.system, options, report.entries), flush=True)
             raise
+    report.close()
+    if problems:
+        report.show_details()
     _report_settings(prepared, report)
     for problem in problems:
         report.add("problem", problem)
@@ -288,11 +250,12 @@ def _report_habits(prepared: Prepared, run: RunDirectory, report: Report) -> Non
     """Report the lines that declare the habits of the system's reads, if the user can add any."""
     if not (watch_s := watch_s_for(prepared)):
         return
-    report.add("habits", f"watching some objects for {watch_s:g} s, and then across restarts")
+    report.entries["habits"] = [f"watching some objects for {watch_s:g} s, and then across restarts"]
+    report.wait_for(f"the answers of some objects over {watch_s:g} s, and then across restarts")
     try:
         comparison = find_habits(prepared, run, watch_s)
     except (CouldNotRun, BadTrial) as error:
-        report.add("note", f"the habits of the reads could not be found: {error}")
+        report.add("note", f"it is not known whether answers change by themselves: {error}")
         return
     for summary in describe_damage(comparison):
         report.add("bug", f"probably a bug, which `seatrial search` explains: {summary}")
@@ -301,7 +264,8 @@ def _report_habits(prepared: Prepared, run: RunDirectory, report: Report) -> Non
         report.add("add", format_lines(lines))
         report.lacks_exceptions = True
     else:
-        report.add("habits", "no exception is needed")
+        report.entries["habits"].append("no exception is needed")
+        report.announce("habits", "no answer changed by itself, so no exception is needed")
 
 
 def _with_served_workloads(trial: Trial, driver: Driver, report: Report) -> Trial:
@@ -512,7 +476,7 @@ def _show_commands(report: Report, cluster: ProcessCluster) -> None:
 
 
 async def _check_statuses(cluster: ProcessCluster, report: Report) -> None:
-    """Wait until the nodes agree, as a trial does, and show each node's answer beside what was read from it."""
+    """Wait until the nodes agree, as a trial does, and record each node's answer beside what was read from it."""
     driver = cluster.driver
     if not (driver.implements("status") or driver.implements("leader")):
         purpose = "the replicas are compared" if driver.leaderless else "faults can target the leader"
@@ -525,13 +489,14 @@ async def _check_statuses(cluster: ProcessCluster, report: Report) -> None:
     finally:
         for place in cluster.places:
             lines = [f"node {place.id}: {status.describe()}" for status in await cluster.status(place.id)]
+            brief = "\n".join(lines) or None
             if isinstance(driver, TomlDriver):
                 try:
                     async with cluster.open_http() as http, asyncio.timeout(REQUEST_TIMEOUT_S):
                         lines.append(f"  answer: {' '.join((await ask(http, driver.status_text, place)).split()):.400}")
                 except (NoAnswer, TimeoutError):
                     lines.append("  no answer")
-            report.add("status", "\n".join(lines))
+            report.add("status", "\n".join(lines), brief=brief)
 
 
 async def _check_requests(cluster: ProcessCluster, workload: Workload, report: Report) -> list[str]:

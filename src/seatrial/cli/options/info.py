@@ -85,7 +85,7 @@ def library(
     ] = False,
     json: Json = False,
 ) -> int:
-    """Copy the library for tests in Go or Rust into a project.
+    """Copy the library that starts a cluster in your Go or Rust tests.
 
     It prints how to depend on the copy. Run it again to update the copy.
 

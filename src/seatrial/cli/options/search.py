@@ -88,7 +88,7 @@ def search(
     verbose: Verbose = False,
     json: Json = False,
 ) -> int:
-    """Search for bugs without a plan.
+    """Search your cluster for bugs, under generated faults.
 
     It runs many small generated trials. Each finding is shrunk to a short script and stored. The exit status is 1 if
     there is a finding that is not accepted.

@@ -461,7 +461,7 @@ class _Nemesis:
             return
         clients = self._observer.clients_for(rounds)
         if clients is None:
-            self._event("skip", turn, description=rounds.name, reason="rounds require the workload kv or set")
+            self._event("skip", turn, description=rounds.name, reason="they require the workload kv or set")
             return
         runner = RoundRunner(rounds, self._cluster, clients, self._begin_in_round, self._now_ns, objection)
         injection = self._begin_enclosing(turn, is_handwritten=not turn.planned.purpose)

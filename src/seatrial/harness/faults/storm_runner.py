@@ -202,7 +202,7 @@ class StormRunner:
     async def _lead_into(self, await_ending: AwaitEnding) -> None:
         """Start no fault after the next outage of a leader, which is a moment that a script can repeat."""
         if self._is_dead.is_set():
-            await await_ending("the storm had left a cluster that accepted no write")
+            await await_ending("the earlier faults had left a cluster that accepted no write")
             return
         if self._storm.reactions:
             self._has_lost_leader.clear()
@@ -306,7 +306,7 @@ class StormRunner:
         if paused_failovers >= RELIEF_FAILOVERS + DEAD_FAILOVERS:
             self._is_dead.set()
             for outcome in self.outcomes():
-                outcome.note_obstacle(outcome.reason or "the storm ended early, because no write was acknowledged")
+                outcome.note_obstacle(outcome.reason or "the faults ended early, because no write was acknowledged")
         elif paused_failovers >= RELIEF_FAILOVERS:
             for strike in self._active:
                 strike.end()
@@ -325,7 +325,7 @@ class StormRunner:
         if self._is_over or not rule.has_token(now, refill_s):
             return
         if self._is_paused():
-            rule.outcome.note_obstacle("the storm was waiting for an acknowledged write")
+            rule.outcome.note_obstacle("no fault could start until a write was acknowledged")
             return
         self._reconsider_majority()
         nodes, settings = self._choose_targets(rule.reaction, occurrence.cue, rule.rng)
@@ -333,7 +333,7 @@ class StormRunner:
         if obstacle := self._obstacle(fault, nodes, occurrence.cue):
             rule.outcome.note_obstacle(obstacle)
         elif self._is_too_costly(fault):
-            rule.outcome.note_obstacle("restarts had used up the storm's restart_share")
+            rule.outcome.note_obstacle("restarts had used up their share of the time, restart_share")
         else:
             rule.use_token(now, refill_s)
             duration_ms = log_uniform(rule.reaction.duration_ms, rule.rng)
@@ -377,7 +377,7 @@ class StormRunner:
         if self._has_conflict(fault, nodes):
             return "an earlier fault was still active on its nodes"
         if self._reason_to_spare_majority and not self._is_safe_for_majority(fault, nodes, cue):
-            return f"the storm avoided {self._reason_to_spare_majority}"
+            return f"Seatrial avoided {self._reason_to_spare_majority}"
         return ""
 
     def _strike_of(

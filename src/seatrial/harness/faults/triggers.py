@@ -156,10 +156,10 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     def untested_without(self) -> str:
         """Return what an episode has not tested if this event does not occur, or "" if the event is only a moment."""
         if self.writes and not (self.patient or self.snapshot):
-            return "the whole backlog of some episodes, because too few writes succeeded while a node was away"
+            return "the whole backlog of some faults, because too few writes succeeded while a node was away"
         if self.leader_change:
-            return "the failover of some episodes, because no other leader was elected in time"
-        return f"a fault at a log line that matches {self.log!r} in some episodes, which had none" if self.log else ""
+            return "the failover during some faults, because no other leader was elected in time"
+        return f"a fault at a log line that matches {self.log!r}, when no such line came in time" if self.log else ""
 
 
 _DEFAULTS = {field.name: field.default for field in msgspec.structs.fields(Trigger)}

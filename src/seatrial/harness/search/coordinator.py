@@ -88,6 +88,7 @@ class Coordinator:
             repeats.budget_s,
             has_checklist=any(not item.obstacle for item in began.checklist),
             stored=len(earlier.stored),
+            chosen_items=selection.items,
         )
         self._state = SearchState(
             first_space=space, space=space, campaign=self.campaign, accounts=self.accounts, note=progress.note

@@ -56,7 +56,7 @@ def test_a_return_a_late_acknowledgement_and_the_last_heal_are_told():
     ]
     assert told_rounds(rounds, until_ns=9, healed_ns=4) == (
         "1. Node 1 still leads.",
-        "2. Cut off leader 1, and send it the write k1. It acknowledges 1 write only after this round.",
+        "2. Cut off leader 1, and send it the write k1. It acknowledges 1 write only after this step.",
         "3. Reconnect node 1. Cut off node 2.",
         "4. Connect all nodes.",
     )

@@ -194,4 +194,4 @@ def test_a_storm_is_listed_but_is_not_a_fault_of_the_counterexample(synthetic):
     storm = {"time_ns": 0, "type": "inject", "id": 99, "fault": "storm", "description": "storm"}
     run.faults.write_text(json.dumps(storm) + "\n" + run.faults.read_text())
     before, _, table = render(run).read_text().partition('id="faults"')
-    assert ">storm<" in table and ">storm<" not in before
+    assert ">overlapping faults<" in table and ">overlapping faults<" not in before and ">storm<" not in before

@@ -14,7 +14,8 @@ import pytest
 from tests.harness.output.view.conftest import open_page
 
 from seatrial.harness.output.report.html import render
-from seatrial.harness.output.report.summary import MalformedVerdict
+from seatrial.harness.output.report.summary import MalformedVerdict, RunSummary
+from seatrial.harness.output.report.synopsis import synopsis
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import FaultEvent, MalformedRecord, Op, OpType, to_json
 
@@ -352,3 +353,44 @@ def test_no_name_of_a_lane_is_cut_off_or_stands_beside_another_lane(
     page.write_text(page.read_text().replace("</body>", measure))
     document = in_browser(page)
     assert re.findall(r"measured: ([^<]*)</title>", document) == ["none"]
+
+
+CLIPPED_LABELS = """<script>
+  const wrong = new Set();
+  let shown = 0;
+  for (const button of ["zoom-all", "zoom-in", "zoom-in", "pan-left", "pan-right", "pan-right"]) {
+    document.getElementById(button).click();
+    for (const label of timeline.querySelectorAll(".label:not([hidden])")) {
+      const box = label.getBoundingClientRect();
+      shown++;
+      for (let outer = label.parentNode; outer !== timeline; outer = outer.parentNode) {
+        const { left, right } = outer.getBoundingClientRect(), clips = getComputedStyle(outer).overflow !== "visible";
+        if (clips && (box.left < left - 1 || box.right > right + 1)) wrong.add(label.textContent);
+      }
+    }
+  }
+  document.title = `clipped: ${shown ? [...wrong].join("; ") || "none" : "no label is shown"}`;
+</script></body>"""
+
+
+@pytest.mark.slow
+@pytest.mark.external
+def test_no_label_of_the_timeline_is_clipped_at_any_zoom(synthetic: Synthetic, in_browser: InBrowser) -> None:
+    page = render(synthetic(seconds=60.0, rate=5.0).write("VALID"))
+    page.write_text(page.read_text().replace("</body>", CLIPPED_LABELS))
+    assert re.findall(r"clipped: ([^<]*)</title>", in_browser(page)) == ["none"]
+
+
+@pytest.mark.parametrize(("kind", "words"), [("storm", "overlapping faults"), ("rounds", "fault-and-write steps")])
+def test_a_page_and_a_summary_use_plain_words_for_our_own(synthetic: Synthetic, kind: str, words: str) -> None:
+    run = synthetic(seconds=4.0, rate=10.0).write("VALID")
+    group = FaultEvent(time_ns=0, type="inject", id=99, fault=kind, description=kind, evidence={"ending": True})
+    run.faults.write_text(f"{to_json(group)}\n{run.faults.read_text()}")
+    counts = [{"kind": name, "subject": "", "count": 2} for name in ("cues", "rounds", "twins-compared")]
+    changes = {"faults": {"injected": {kind: 1}, "bit": {kind: 1}}, "established": counts}
+    verdict = json.loads(run.verdict.read_text()) | changes
+    run.verdict.write_text(json.dumps(verdict))
+    summary = " ".join(part.text for part in synopsis(RunSummary.of(verdict), verbose=True))
+    for text in Page(render(run)).text, summary:
+        assert words in " ".join(text.split())
+        assert not re.findall(r"\b(?:storm|cue|episode|round|cohort|ending|relapse|twin)s?\b", text)

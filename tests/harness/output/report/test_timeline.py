@@ -186,7 +186,15 @@ def test_a_window_draws_order_to_scale_and_leaves_unknown_ends_open() -> None:
     assert first.left == 0 and first.left + first.width <= unknown.left < read.left
     assert unknown.open_ended and unknown.left + unknown.width == 100
     assert (read.what, read.node) == ("read → 1", 2)
-    assert [row.id for row in window.faults] == [1]
+    assert not window.faults and [row.id for row in window.faults_between] == [1]
+
+
+def test_a_window_counts_as_active_only_the_faults_during_its_operations() -> None:
+    operations = by_event([operation(0, "write", 1, 2, value=1), operation(2, "read", 8, 9, value=None)], range(4))
+    faults = fault_rows([fault(1, 0, 1.5), fault(2, 3, 4), fault(3, 7, 10), fault(4, 11, 12)], 20 * S)
+    window = window_of(AnomalySummary(name="x", ops=(1, 3)), operations, faults)
+    assert window is not None
+    assert ([row.id for row in window.faults], [row.id for row in window.faults_between]) == ([1, 3], [2])
 
 
 def test_an_anomaly_whose_operations_are_not_in_the_history_has_no_window() -> None:

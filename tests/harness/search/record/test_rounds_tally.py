@@ -10,4 +10,4 @@ def test_the_rounds_that_did_not_take_place_are_added_up_over_the_trials():
     counts = (Count(CountKind.ROUNDS, "", 7), Count(CountKind.ROUNDS_MISSED, "no-leader", 1))
     for seed in (1, 2):
         tally.add(Attempt(Trial(seed=seed), RunSummary(established=counts)))
-    assert list(tally.omitted()) == ["2 of 16 rounds, which lacked a leader, a write or a fault"]
+    assert list(tally.omitted()) == ["2 of 16 fault-and-write steps, which lacked a leader, a write or a fault"]

@@ -30,6 +30,8 @@ KINDS = ["kill", "pause", "cut", "reset"]
         (100, 100, {"has_checklist": True}, "for at most 100 s", 90),
         (150, 150, {}, "for at most 150 s", 135),
         (20, 600, {}, "for at most 10 min", 540),
+        (600, math.inf, {"has_checklist": True, "chosen_items": ["restart"]}, "for 1 item of the checklist", 600),
+        (600, 600, {"has_checklist": True, "chosen_items": ["restart"]}, "for at most 10 min", 540),
     ],
 )
 def test_the_accounts_follow_from_the_options(budget_s, limit_s, options, end, following_up_s):

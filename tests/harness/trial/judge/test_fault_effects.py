@@ -61,9 +61,9 @@ def judged_storm(outcomes, **more):
 @pytest.mark.parametrize(
     ("outcomes", "doubt"),
     [
-        ([DONE, NEVER_DUE, DONE], "step 1 (kill) of the storm at 13 s was not reached"),
-        ([DONE, DONE, REFUSED], "step 2 (isolate) of the storm at 13 s was not injected: it was down"),
-        ([DONE, DONE], "step 2 (isolate) of the storm at 13 s has no outcome"),
+        ([DONE, NEVER_DUE, DONE], "step 1 (kill) of the overlapping faults at 13 s was not reached"),
+        ([DONE, DONE, REFUSED], "step 2 (isolate) of the overlapping faults at 13 s was not injected: it was down"),
+        ([DONE, DONE], "step 2 (isolate) of the overlapping faults at 13 s has no outcome"),
     ],
 )
 def test_a_script_must_reach_its_end_and_inject_each_kind(outcomes, doubt):
@@ -75,8 +75,12 @@ def test_a_script_must_reach_its_end_and_inject_each_kind(outcomes, doubt):
     [
         ([DONE, DONE, DONE], "", ""),
         ([NEVER_DUE, DONE, DONE], "storm", ""),
-        ([NEVER_DUE, DONE, DONE], "", "not injected: reaction 1 (pause) of the storm at 13 s (it was never due)"),
-        ([DONE, REFUSED, DONE], "storm", "not injected: step 1 (kill) of the storm at 13 s (it was down)"),
+        (
+            [NEVER_DUE, DONE, DONE],
+            "",
+            "not injected: reaction 1 (pause) of the overlapping faults at 13 s (it was never due)",
+        ),
+        ([DONE, REFUSED, DONE], "storm", "not injected: step 1 (kill) of the overlapping faults at 13 s (it was down)"),
     ],
 )
 def test_other_rules_without_a_fault_are_named(outcomes, purpose, note):
@@ -134,4 +138,4 @@ def test_a_run_whose_step_lies_beyond_its_storm_is_unknown(tmp_path):
     options = "run --env sim --workload kv --plan plan.toml --duration 2s --seed 1 --json"
     done = warm.run([*warm.SEATRIAL, *options.split()], cwd=tmp_path, timeout=200)
     (doubt,) = json.loads(done.stdout)["doubts"]
-    assert doubt["text"].startswith("step 2 (pause) of the storm at 0 s was not reached")
+    assert doubt["text"].startswith("step 2 (pause) of the overlapping faults at 0 s was not reached")

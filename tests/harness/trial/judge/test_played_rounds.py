@@ -18,14 +18,14 @@ def test_only_rounds_that_took_place_count_and_the_others_are_named():
     ]
     assert not list(lack_of_rounds(faults))
     (omission,) = omissions_of_rounds(faults)
-    assert omission.text == "not tested: of 4 rounds, 1 had no leader in time, 1 never began"
+    assert omission.text == "not tested: of 4 fault-and-write steps, 1 had no leader in time, 1 never began"
 
 
 def test_a_run_in_which_no_round_took_place_is_no_pass():
     (lack,) = lack_of_rounds(faults_with("no-leader", "writes-missing"))
-    assert lack.startswith("no round took place (1 had no leader in time, 1 lacked some writes)")
+    assert lack.startswith("no fault-and-write step took place (1 had no leader in time, 1 lacked some writes)")
     assert list(lack_of_rounds([FaultEvent(type="skip", reason="no time", **EVENT)])) == [
-        "no round took place: no time"
+        "no fault-and-write step took place: no time"
     ]
 
 

@@ -31,4 +31,4 @@ def test_each_planned_check_is_made_or_named_and_a_forgotten_final_check_is_no_p
 def test_episodes_with_the_same_gap_are_one_omission():
     gap = Round(is_final=False, planned=NAMES, made=["first"], skipped=dict.fromkeys(NAMES[1:], "it was busy"))
     (omission,) = omitted_checks([gap, Round(is_final=False, planned=NAMES, made=NAMES), gap])
-    assert omission.text == "not tested after 2 episodes: second, third, because it was busy"
+    assert omission.text == "not tested after 2 groups of faults: second, third, because it was busy"

@@ -60,7 +60,7 @@ async def test_nothing_is_checked_while_the_result_would_mean_nothing(obstacle):
         assert waited_s == pytest.approx(GRACE_S if obstacle == "in flight" else 0, abs=0.1)
         assert not (bench.requests or bench.collected.have_replicas_differed or bench.shape.is_held)
         (omission,) = omitted(bench)
-        assert omission.startswith("not tested after 1 episode: convergence, reads of the last writes, ")
+        assert omission.startswith("not tested after 1 group of faults: convergence, reads of the last writes, ")
 
 
 @in_virtual_time
@@ -114,7 +114,7 @@ async def test_checks_that_are_cut_short_at_any_row_are_repeated_with_the_same_k
         checking = asyncio.ensure_future(bench.live.after_episode())
         await asyncio.sleep(3)
         await cancel_and_wait([checking])
-        assert omitted(bench)[0].startswith("not tested after 1 episode: slow")
+        assert omitted(bench)[0].startswith("not tested after 1 group of faults: slow")
         bench.requests.clear()
         await _await_recovery(bench.live)
         assert not omitted(bench) and bench.nodes_of("write", "kv.x")

@@ -38,7 +38,7 @@ def test_a_loss_is_unknown_if_no_twin_can_imitate_its_object():
 
     result = judged(Full(case_of("empties", "optional-ttl")))
     assert verdict_of(result) == "UNKNOWN"
-    assert "no twin could show" in doubts_in(result)[0]
+    assert "no copy without a fault could show" in doubts_in(result)[0]
 
 
 @pytest.mark.parametrize("habit", ["coarse-clock", "uptime"])

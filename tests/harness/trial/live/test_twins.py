@@ -233,5 +233,5 @@ def test_a_twin_whose_read_gets_no_response_is_not_taken_to_equal_its_original(s
     store = JournalStore("change-wipes", "terms")
     store.client_class = lambda: Stalling
     result = store.run(trial("kill", sequences=SEQUENCES[:1]))
-    is_undecided = any("a comparison with twins ran out of time" in getattr(one, "text", "") for one in store.account)
+    is_undecided = any("got no fault ran out of time" in getattr(one, "text", "") for one in store.account)
     assert (bool(result.problems), is_undecided) == (is_compared, not is_compared)

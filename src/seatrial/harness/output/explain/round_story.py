@@ -44,7 +44,7 @@ def _sentences(played: PlayedRound, previous: PlayedRound) -> Iterator[str]:
     if stranded and played.acknowledged_at_once:
         yield f"It acknowledges {plural(played.acknowledged_at_once, 'write')} while it is cut off."
     elif stranded and stranded.acknowledged:
-        yield f"It acknowledges {plural(stranded.acknowledged, 'write')} only after this round."
+        yield f"It acknowledges {plural(stranded.acknowledged, 'write')} only after this step."
     if played.membership and (played.removed or played.added):
         change = f"Remove node {played.removed}" if played.removed else f"Empty node {played.added} and add it"
         yield f"{change} ({played.membership.describe()})."

@@ -74,6 +74,7 @@ from seatrial.harness.output.rundir import RunDirectory, write_whole
 from seatrial.history import Json, OpType
 from seatrial.inputs.system_names import shown_name
 from seatrial.output_files import write_output
+from seatrial.text.plain_words import count_label, evidence_label, fault_label
 
 CHART_HEIGHT = 150.0
 LATENCY_HEIGHT = 70.0
@@ -145,7 +146,7 @@ def _environment(*, has_times: bool = True) -> jinja2.Environment:
         undefined=jinja2.StrictUndefined,
     )
     filters = seconds, duration, plain, thousands, short_name, without_directories, code_spans
-    environment.filters |= {each.__name__: each for each in filters}
+    environment.filters |= {each.__name__: each for each in (*filters, count_label, evidence_label, fault_label)}
     if not has_times:
         environment.filters["seconds"] = lambda position: f"event {position:,}"
     functions = columns_of, cycle_graphs, verdict_text.remarks, verdict_text.anomaly_count, plural, entry_of

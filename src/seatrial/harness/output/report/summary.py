@@ -20,6 +20,7 @@ from seatrial.harness.output.report.life import Fact, Life
 from seatrial.history import ENCLOSING, Json
 from seatrial.inputs.system_names import BUILTIN, system_name
 from seatrial.text.names import registry
+from seatrial.text.plain_words import fault_label
 from seatrial.text.surrogates import decode_json
 from seatrial.text.wording import node_names
 from seatrial.text.wording import plural as plural
@@ -156,7 +157,8 @@ class Reached(msgspec.Struct, frozen=True, kw_only=True):
         """
         reacted = Counter(one.fault for one in self.reactions if one.describe())
         injected = Counter(one.fault for one in self.reactions)
-        return ", ".join(f"{kind} {count}/{injected[kind]}" for kind, count in reacted.items()) or "none"
+        shares = (f"{fault_label(kind)} {count}/{injected[kind]}" for kind, count in reacted.items())
+        return ", ".join(shares) or "none"
 
 
 class Documented(msgspec.Struct, frozen=True, kw_only=True):

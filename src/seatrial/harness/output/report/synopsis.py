@@ -28,6 +28,7 @@ from seatrial.harness.output.report.summary import (
     plural,
 )
 from seatrial.history import Json
+from seatrial.text.plain_words import fault_label
 from seatrial.text.screen import COLUMNS, LABEL_COLUMNS, Paragraph, without_middle
 
 STYLES: Final = {
@@ -240,7 +241,8 @@ def _each_checker(summary: RunSummary) -> list[Paragraph]:
 def _faults(summary: RunSummary, verbose: bool) -> list[Paragraph]:
     parts = []
     if summary.faults.injected:
-        counts = (f"{kind} {summary.faults.bit.get(kind, 0)}/{n}" for kind, n in summary.faults.injected.items())
+        injected, effective = summary.faults.injected, summary.faults.bit
+        counts = (f"{fault_label(kind)} {effective.get(kind, 0)}/{n}" for kind, n in injected.items())
         parts.append(Paragraph("faults", f"took effect: {', '.join(counts)}", keep=2, rank=8))
     elif summary.validity == "VALID" and summary.workloads:
         parts.append(Paragraph("faults", "none; add --faults kill,partition or --faults all"))

@@ -60,6 +60,8 @@ class FaultRow:
         self.kind = began.fault
         self.family = _family(began)
         self.description = began.description.removeprefix(f"{began.fault} ")
+        if began.fault in ENCLOSING:
+            self.description = "the group of the faults that follow"
         self.text = began.description
         self.targets = began.targets
         self.healed = span.healed is not None

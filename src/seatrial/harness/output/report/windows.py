@@ -70,7 +70,8 @@ class Window:
     bars: tuple[Bar, ...]
     fault_bars: tuple[FaultBar, ...]
     moments: Mapping[int, float]  # The labelled times on the axis, with their positions.
-    faults: tuple[FaultRow, ...]  # The faults that were active at some point in the window.
+    faults: tuple[FaultRow, ...]  # The faults that were active during a drawn operation.
+    faults_between: tuple[FaultRow, ...]  # The other faults of the window.
     begin_ns: int
     end_ns: int
     omitted: int  # operations that are named but not drawn
@@ -148,10 +149,10 @@ def window_of(
     times = sorted({time for o in drawn for time in _times(o)})
     begin, end = times[0], times[-1]
     injected = [fault for fault in faults if fault.acts]
-    active = [fault for fault in injected if fault.begin_ns <= end and fault.end_ns >= begin]
+    within = [fault for fault in injected if fault.begin_ns <= end and fault.end_ns >= begin]
     earlier = [fault for fault in injected if begin - AFTERMATH_NS <= fault.end_ns < begin]
-    during = [fault for fault in active if any(_is_during(operation, fault) for operation in drawn)]
-    shown = (during or active)[:FAULT_BARS_MAX] or earlier[-1:]
+    during = [fault for fault in within if any(_is_during(operation, fault) for operation in drawn)]
+    shown = (during or within)[:FAULT_BARS_MAX] or earlier[-1:]
     times = sorted({*times, *(time for fault in shown for time in (fault.begin_ns, fault.end_ns))})
     place = {time: 100 * number / len(times) for number, time in enumerate(times)}
     return Window(
@@ -167,7 +168,8 @@ def window_of(
         ),
         fault_bars=tuple(FaultBar(f, place[f.begin_ns], place[f.end_ns] - place[f.begin_ns]) for f in shown),
         moments=place if len(times) <= LABELLED_MOMENTS_MAX else {},
-        faults=tuple(active),
+        faults=tuple(during),
+        faults_between=tuple(fault for fault in within if fault not in during),
         begin_ns=begin,
         end_ns=end,
         omitted=len(named) - len(drawn),

@@ -169,8 +169,8 @@ LEFT_WITH_TAIL: Final = Need(
     advice=(NAME_NODES,),
 )
 TWINS_COMPARED: Final = Need(
-    {CountKind.TWINS_COMPARED: "{n} object{s} compared with twins"},
-    "no object was compared with a twin",
+    {CountKind.TWINS_COMPARED: "{n} object{s} compared with unfaulted copies"},
+    "no object was compared with a copy that got no fault",
     advice=("that requires a declared change and a declared read that both name {key}",),
     workload=OPERATIONS,
 )

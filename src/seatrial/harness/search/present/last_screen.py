@@ -50,7 +50,7 @@ def last_screen(system: str, result: SearchResult) -> str:
         if rows_of([text], terminal_columns()) <= ROWS_MAX:
             break
         first, *others = result.findings
-        fewer = (f"(rounds 1 to {omitted} are in the report)", *rounds[omitted:])
+        fewer = (f"(steps 1 to {omitted} are in the report)", *rounds[omitted:])
         text = _screen(system, structs.replace(result, findings=[structs.replace(first, rounds=fewer), *others]))
     return text
 

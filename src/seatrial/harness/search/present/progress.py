@@ -65,7 +65,7 @@ class Status:
                 tested = [item for item in self.checklist if item.state is not ItemState.PENDING]
                 return f"checklist: {len(tested)} of {plural(len(self.checklist), 'item')}"
             case Cohort() if task.phase is not Phase.DRAWING:
-                return f"first cohort on {plural(task.trial.nodes, 'node')}"
+                return f"first trial with many objects, on {plural(task.trial.nodes, 'node')}"
             case Cohort() | Drawn() | DrawnRounds():
                 return f"random trials{self._time_of(Phase.DRAWING)}"
         return f"shrinking and measuring findings{self._time_of(Phase.FOLLOWING_UP)}"

@@ -297,7 +297,7 @@ def _upgraded(line: bytes, began: Began | None) -> bytes:
             title = CHECKLIST[name].title
             record["checklist"].append(PlannedItem(name=name, title=title, seed=0, obstacle=WITHHELD))
         if hanging := record.get("hanging_rounds"):  # These were only warnings.
-            record["problem"] = record.get("problem") or f"a trial of rounds seemed to hang: {hanging[0]}"
+            record["problem"] = record.get("problem") or f"fault-and-write steps seemed to hang: {hanging[0]}"
         if "facts" in record:
             record["facts"] = [fact for fact in record["facts"] if fact["topic"] != "edition"]
         if began and record.get("type") == "ran":

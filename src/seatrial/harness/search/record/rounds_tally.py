@@ -53,9 +53,9 @@ class RoundsTally:
     def omitted(self, stored: Sequence[StoredFinding] = ()) -> Iterator[str]:
         """Yield a sentence for each thing that the rounds did not test."""
         if self.why_none and not self.taken:
-            yield f"rounds, because {self.why_none}"
+            yield f"fault-and-write steps, because {self.why_none}"
         elif self.missed:
-            planned = plural(self.taken + self.missed, "round")
+            planned = plural(self.taken + self.missed, "fault-and-write step")
             yield f"{self.missed:,} of {planned}, which lacked a leader, a write or a fault"
         if self.trials and (avoided := avoided_by_rounds(stored)):
-            yield f"rounds with {' or '.join(avoided)}, because an accepted finding has such a fault"
+            yield f"fault-and-write steps with {' or '.join(avoided)}, because an accepted finding has such a fault"

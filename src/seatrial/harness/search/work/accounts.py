@@ -35,7 +35,13 @@ class Accounts:
     """
 
     def __init__(
-        self, limit: TimeLimit, budget_s: float | None, *, has_checklist: bool = False, stored: int = 0
+        self,
+        limit: TimeLimit,
+        budget_s: float | None,
+        *,
+        has_checklist: bool = False,
+        stored: int = 0,
+        chosen_items: Sequence[str] = (),
     ) -> None:
         self._limit = limit
         self._budget_s = budget_s
@@ -43,6 +49,7 @@ class Accounts:
         self._spent_s: defaultdict[Phase, float] = defaultdict(float)
         self._charged_s = limit.spent_s
         self._has_checklist = has_checklist
+        self._chosen_items = chosen_items
         self.affords_large_cohorts = min(budget_s or 0, self._runs_s / 4) >= LARGE_COHORT_S
         self.retry_s_max = HALF * self._runs_s / max(1, stored)
         self._retries_s = stored * RETRY_S
@@ -109,6 +116,8 @@ class Accounts:
         """Return the most time that the command still takes, apart from the checklist and the runs that have begun."""
         if self._limit.is_set:
             return self._limit.left_s
+        if self._chosen_items:  # Their runs are the whole search, and no account limits them.
+            return math.inf
         phases = (Phase.OPENING, Phase.DRAWING, Phase.FOLLOWING_UP)
         runs_s = sum(max(0, self.left_s(phase)) for phase in phases)
         retries_s = max(0, self._retries_s - self._spent_s[Phase.DECIDING])
@@ -124,6 +133,8 @@ class Accounts:
         if self._limit.is_set:  # The user's own number is not rounded to minutes.
             limit_s = math.ceil(self._limit.total_s)
             return f"for at most {f'{limit_s} s' if limit_s % 60 else duration(limit_s)}"
+        if self._chosen_items:
+            return f"for {plural(len(self._chosen_items), 'item')} of the checklist"
         seconds = self.ends_within_s()
         if seconds == math.inf:
             return f"for {plural(runs or 0, 'trial')}"
@@ -131,7 +142,11 @@ class Accounts:
 
     def describe(self) -> str:
         """Return what the first line leaves open, or "" if `--time-limit` says enough."""
-        return "" if self._limit.is_set else "a trial that has begun can take longer, unless you pass --time-limit"
+        if self._limit.is_set:
+            return ""
+        if self._chosen_items:
+            return "there is no time limit, unless you pass --time-limit"
+        return "a trial that has begun can take longer, unless you pass --time-limit"
 
 
 def duration(seconds: float) -> str:

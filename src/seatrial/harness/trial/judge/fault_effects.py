@@ -21,6 +21,7 @@ from seatrial.harness.faults.plan import FaultPlan, Load
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import RuleOutcome, Step, Storm
 from seatrial.history import FaultEvent, OpType
+from seatrial.text.plain_words import fault_label
 
 PARTS_NAMED_MAX: Final = 3
 NEED_WRITES: Final = (DiskFull.name, PowerFailure.name)
@@ -55,7 +56,7 @@ def parts_of(plan: FaultPlan) -> list[PlanPart]:
     for number, planned in enumerate(plan.faults):
         fault = planned.build()
         whole = PlanPart(
-            name=f"the {fault.name} at {planned.at_us / 1e6:g} s",
+            name=f"the {fault_label(fault.name)} at {planned.at_us / 1e6:g} s",
             kind=fault.name,
             fault=number,
             is_generated=bool(planned.purpose),
@@ -85,7 +86,7 @@ def unmet_parts(parts: Sequence[PlanPart], evidence: Evidence) -> Iterator[str]:
         if outcome is None:
             sentences.append(f"{part.name} has no outcome in faults.jsonl")
         elif part.is_step and not outcome.reason:
-            sentences.append(f"{part.name} was not reached: move it earlier, or lengthen the storm and the trial")
+            sentences.append(f"{part.name} was not reached: move it earlier, or lengthen them and the trial")
         elif part.is_step and part.kind not in injected_kinds:
             sentences.append(f"{part.name} was not injected: {outcome.reason}")
         elif part.kind in too_early and part.rule is None:

@@ -12,6 +12,7 @@ from seatrial.harness.faults.rounds import PlayedRound, RoundOutcome, decisive_a
 from seatrial.history import ROUNDS, FaultEvent
 from seatrial.text.wording import plural
 
+NONE_TOOK_PLACE: Final = "no fault-and-write step took place"
 LACKS: Final = {
     RoundOutcome.NO_LEADER: "had no leader in time",
     RoundOutcome.WRITES_MISSING: "lacked some writes",
@@ -34,15 +35,16 @@ def lack_of_rounds(faults: Sequence[FaultEvent]) -> Iterator[str]:
     if any(one.outcome is RoundOutcome.TOOK_PLACE for one in played):
         return
     if played:
-        yield f"no round took place ({_lacks_of(played)}): check the setting failover_ms, and see the nodes' logs"
+        yield f"{NONE_TOOK_PLACE} ({_lacks_of(played)}): check the setting failover_ms, and see the nodes' logs"
     elif skip := next((event for event in faults if event.fault == ROUNDS and event.type == "skip"), None):
-        yield f"no round took place: {skip.reason}"
+        yield f"{NONE_TOOK_PLACE}: {skip.reason}"
 
 
 def omissions_of_rounds(faults: Sequence[FaultEvent]) -> Iterator[Omission]:
     played = played_in(faults)
     if lacks := _lacks_of(played):
-        yield Omission(f"not tested: of {plural(len(played), 'round')}, {lacks}", OmissionKind.FAULT, ROUNDS)
+        steps = plural(len(played), "fault-and-write step")
+        yield Omission(f"not tested: of {steps}, {lacks}", OmissionKind.FAULT, ROUNDS)
 
 
 def _lacks_of(played: Sequence[PlayedRound]) -> str:

@@ -51,7 +51,7 @@ def omitted_checks(rounds: Sequence[Round]) -> Iterator[Omission]:
     episodes = [one for one in rounds if not one.is_final]
     gaps = Counter(gap for episode in episodes for gap in _gaps(episode))
     for (names, reason), count in gaps.items():
-        text = f"not tested after {plural(count, 'episode')}: {names}, because {reason}"
+        text = f"not tested after {plural(count, 'group')} of faults: {names}, because {reason}"
         yield Omission(text, OmissionKind.CHECK, f"{names} after an episode")
     for final in (one for one in rounds if one.is_final):
         for names, reason in _gaps(final):

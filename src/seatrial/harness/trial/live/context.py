@@ -21,6 +21,7 @@ from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.history import FaultEvent
+from seatrial.text.plain_words import FAULT_GROUPS
 
 # The timeout for final reads and statuses in a run that has already failed, whose cluster may never respond.
 AFTER_FAILURE_S = 10.0
@@ -147,8 +148,11 @@ class RunContext:
         return (collected.recorder.now_ns() - collected.recovery.since_ns) / 1e9
 
     def last_fault(self) -> str:
-        healed = [event.description for event in self.collected.faults if event.type == "heal"]
-        return f"the fault '{healed[-1]}'" if healed else NO_FAULT
+        healed = [event for event in self.collected.faults if event.type == "heal"]
+        if not healed:
+            return NO_FAULT
+        last = healed[-1]
+        return f"the {FAULT_GROUPS[last.fault]}" if last.fault in FAULT_GROUPS else f"the fault '{last.description}'"
 
     def after_last_fault(self) -> str:
         """Return a phrase that can end a sentence about the healed cluster, with a space before it, or else ""."""

@@ -485,7 +485,7 @@ async def _await_recovery(live: LiveRun) -> None:
     elif (
         collected.is_episode_unchecked and not collected.stops
     ):  # The end of the trial's time has cut the checks short.
-        await _unless_node_lost(live.check(), collected, "the checks after the last episode")
+        await _unless_node_lost(live.check(), collected, "the checks after the last faults")
     if collected.have_replicas_differed:
         return
     collected.shape.end_faults()

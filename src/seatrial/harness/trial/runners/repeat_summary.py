@@ -16,6 +16,7 @@ from seatrial.harness.output.report.junit import junit
 from seatrial.harness.output.report.summary import AnomalySummary, RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import Json
+from seatrial.text.plain_words import fault_label
 from seatrial.text.terminal import printable
 
 
@@ -62,7 +63,7 @@ class RepeatedRuns:
         warnings = {text: run.seed for run in reversed(self.runs) for text in run.warnings}
         lines += [printable(f"warning  seed {seed}: {text}") for text, seed in warnings.items()]
         if bit:
-            effective = ", ".join(f"{kind} {times:,}" for kind, times in sorted(bit.items()))
+            effective = ", ".join(f"{fault_label(kind)} {times:,}" for kind, times in sorted(bit.items()))
             lines += ["", f"faults that took effect: {effective}"]
         if self._assertions:
             lines.append(printable(f"assertions in all runs: {assertions.describe(self._assertions)}"))

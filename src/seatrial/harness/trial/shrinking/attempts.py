@@ -94,10 +94,10 @@ class Attempt:
         )
 
     def describe_size(self) -> str:
-        """Return text such as "3 faults", or "2 rounds and 40 writes"."""
+        """Return text such as "3 faults", or "2 steps and 40 writes"."""
         size = self.size
         if size.rounds:
-            return f"{plural(size.rounds, 'round')} and {plural(size.writes_of_rounds, 'write')}"
+            return f"{plural(size.rounds, 'step')} and {plural(size.writes_of_rounds, 'write')}"
         return plural(size.faults, "fault")
 
     @property

@@ -26,11 +26,11 @@ LUCKY_REQUESTS: Final = (
 # The kinds that are compared. Failovers and reads after crashes are not, because the bug itself may have caused them.
 NOUNS: Final = {
     CountKind.ACKNOWLEDGED: "acknowledged `{}` operation{s}",
-    CountKind.CUES: "fault{s} on the cue `{}`",
+    CountKind.CUES: "fault{s} triggered by the event `{}`",
     CountKind.STATUS_FIELDS: "comparison{s} of the status field `{}`",
     CountKind.LAST_STATUSES: "node{s} whose last status had `{}`",
     CountKind.FAULTS: "`{}` fault{s} that took effect",
-    CountKind.ROUNDS: "round{s} that took place",
+    CountKind.ROUNDS: "fault-and-write step{s} that took place",
     CountKind.SNAPSHOTS: "fault{s} that lasted until a snapshot",
     CountKind.CHECKS: "completed `{}` check{s}",
     CountKind.ANSWER_FIELDS: "comparison{s} of the answer field `{}`",

@@ -5,7 +5,7 @@
   const data = JSON.parse(byId("run-data").textContent);
   const timeline = byId("timeline"), axis = byId("axis"), cross = byId("cross"), selection = byId("selection"), tip = byId("tip");
   const charts = [...timeline.querySelectorAll("svg.zoomable")].map((svg) => [svg, svg.viewBox.baseVal.height]);
-  const NARROWEST = 1e-4;
+  const NARROWEST = 1e-4, LABEL_ROWS_MAX = 6, LABEL_GAP = 4;
   let from = 0, to = 1;
 
   const secondsOf = (fraction) => (fraction * data.end) / 1e9;
@@ -20,6 +20,57 @@
     for (const [svg, height] of charts) svg.setAttribute("viewBox", `${from * 1000} 0 ${(to - from) * 1000} ${height}`);
     if (byId("focus-note")) byId("focus-note").hidden = true;
     drawAxis();
+    placeLabels();
+  }
+
+  // Returns the visible bars from left to right, with their positions in pixels. The other bars lose their labels.
+  function measure(elements) {
+    const width = axis.clientWidth;
+    const pixels = (bar, name) => ((bar.style.getPropertyValue(name) || bar.style.getPropertyValue("--b")) - from) / (to - from) * width;
+    const bars = [...elements].map((bar) => ({ bar, label: bar.firstElementChild, begin: pixels(bar, "--b"), end: pixels(bar, "--e") }));
+    for (const { label, begin, end } of bars) {
+      label.hidden = end < 0 || begin > width;
+      label.textContent = label.dataset.full ??= label.textContent;
+    }
+    const visible = bars.filter(({ label }) => !label.hidden).sort((a, b) => a.begin - b.begin);
+    for (const one of visible) {
+      if (one.label.offsetWidth > width) one.label.textContent = one.label.dataset.short ?? one.label.textContent;
+      one.size = one.label.offsetWidth + 1;
+      one.border = one.bar.clientLeft;
+      one.left = Math.max(0, Math.min(Math.max(one.begin, 0) + one.border + LABEL_GAP, width - one.size));
+    }
+    return visible;
+  }
+
+  // Shows each label whole or not at all. A label that would cover another moves to a further row with its bar.
+  function placeLabels() {
+    timeline.classList.add("placed");
+    const move = ({ label, left, begin, border }) => { label.style.left = `${left - begin - border}px`; };
+    for (const plot of timeline.querySelectorAll("[data-row-height]")) {
+      const rows = [], height = plot.dataset.rowHeight;
+      for (const one of measure(plot.children)) {
+        let row = rows.findIndex(({ barEnd, labelEnd }) => barEnd <= one.begin && labelEnd <= Math.min(one.begin, one.left));
+        if (row < 0 && rows.length >= LABEL_ROWS_MAX) {
+          row = rows.findIndex(({ barEnd }) => barEnd <= one.begin);
+          one.label.hidden = row >= 0;
+        }
+        if (row < 0) row = rows.length;
+        rows[row] = { barEnd: one.end, labelEnd: one.label.hidden ? rows[row].labelEnd : one.left + one.size + LABEL_GAP };
+        one.bar.style.top = `${row * height}px`;
+        move(one);
+      }
+      plot.style.height = `${Math.max(rows.length, 1) * height}px`;
+    }
+    measure(timeline.querySelectorAll(".pin")).forEach(move);
+    for (const one of measure(timeline.querySelectorAll(".reign"))) {
+      const left = Math.max(one.begin, 0), room = Math.min(one.end, axis.clientWidth) - left;
+      one.label.hidden = room < one.size;
+      move({ ...one, left: left + (room - one.size) / 2 });
+    }
+    for (const first of timeline.querySelectorAll(".first")) {
+      const at = first.style.getPropertyValue("--b");
+      first.hidden = at < from || at > to;
+    }
   }
 
   function drawAxis() {
@@ -118,6 +169,7 @@
     const log = mark.parentNode;
     log.closest("details").addEventListener("toggle", () => { log.scrollTop = mark.offsetTop - log.offsetTop - log.clientHeight * 0.75; });
   }
+  addEventListener("resize", placeLabels);
   const [focusFrom, focusTo] = (timeline.dataset.focus ?? `0,${data.end}`).split(",");
   show(focusFrom / data.end, focusTo / data.end);
   if (byId("focus-note")) byId("focus-note").hidden = false;
