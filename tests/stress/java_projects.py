@@ -56,7 +56,7 @@ SUREFIRE = """<dependencies>{dependencies}</dependencies><build><plugins>
 <plugin><artifactId>maven-compiler-plugin</artifactId><version>3.13.0</version></plugin><plugin>
 <artifactId>maven-surefire-plugin</artifactId><version>${{surefire}}</version><configuration>
 <forkCount>${{forks}}</forkCount><argLine>-Dargument=true -XX:TieredStopAtLevel=1</argLine>
-<excludedGroups>{excluded}</excludedGroups>
+<excludedGroups>{excluded}</excludedGroups><failIfNoTests>true</failIfNoTests>
 <systemPropertyVariables><colour>a b</colour><db.password>hunter22</db.password></systemPropertyVariables>
 <environmentVariables><LAMP>on</LAMP></environmentVariables></configuration></plugin></plugins></build>"""
 DEPENDENCY = "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"

@@ -71,13 +71,7 @@ def build(command: Invocation, scratch: Path, progress: Display) -> list[Case]:
     def with_runner(runner: str) -> Invocation:
         return replace(tool, environment={**tool.environment, RUNNER: runner})
 
-    try:
-        output = building.build(with_runner, scratch, keep, progress)
-    except CannotStress as error:
-        if jvms and is_maven and "No tests " in error.output:
-            reason = "Surefire runs no test while Seatrial builds; move failIfNoTests from the POM to its properties"
-            raise CannotStress(reason, error.output) from error
-        raise
+    output = building.build(with_runner, scratch, keep, progress)
     if is_maven and read(output, 0, command.directory).ran:
         raise CannotStress("Maven has run tests in its own JVM; remove <forkCount>0</forkCount> from the POM")
     return java_tests.programs_of(jvms)
@@ -91,7 +85,8 @@ def _capturing_maven(command: Invocation) -> Invocation:
     if javac is None:
         raise CannotStress("javac was not found; set JAVA_HOME to a JDK")
     manifest = "Premain-Class: seatrial.SurefireCapture"
-    agent = jar_of(["SurefireCapture"], Path(javac), flags=["-source", "8", "-target", "8"], manifest=manifest)
+    classes = ["SurefireCapture", "NoTestsAllowed"]
+    agent = jar_of(classes, Path(javac), flags=["-source", "8", "-target", "8"], manifest=manifest)
     options = f'{variables.get(TOOL_OPTIONS, "")} "-javaagent:{agent}=seatrial"'.lstrip()
     arguments = [word for word in command.arguments if word not in MAVEN_QUIET]
     return replace(command, arguments=(*arguments, *MAVEN_FLAGS), environment={**variables, TOOL_OPTIONS: options})

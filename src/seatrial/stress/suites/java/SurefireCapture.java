@@ -6,6 +6,7 @@ import java.io.FileOutputStream;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
+import java.lang.instrument.Instrumentation;
 import java.lang.management.ManagementFactory;
 import java.nio.file.Files;
 import java.util.ArrayList;
@@ -32,9 +33,12 @@ public final class SurefireCapture {
         {"configurationParameters", "parameters"},
     };
 
-    public static void premain(String unused) throws Exception {
+    public static void premain(String unused, Instrumentation instrumentation) throws Exception {
         String main = System.getProperty("sun.java.command", "");
-        if (!main.contains("surefirebooter") && !main.contains("surefire.booter.ForkedBooter")) return;
+        if (!main.contains("surefirebooter") && !main.contains("surefire.booter.ForkedBooter")) {
+            instrumentation.addTransformer(new NoTestsAllowed());
+            return;
+        }
         List<File> files = configurationFiles();
         Properties fork = load(files.get(0));
         List<String> command = new ArrayList<>(Arrays.asList(System.getenv("SEATRIAL_RUNNER").split(" ")));
