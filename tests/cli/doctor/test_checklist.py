@@ -1,12 +1,15 @@
 """`doctor` runs its items side by side, here on simulated workers."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
+from contextlib import suppress
 from dataclasses import replace
 
 import pytest
+from rich.text import Text
 from tests.harness.search.checklist.test_items import OF_KILLS, pool_of
 from tests.harness.search.simulated import PlainSpace, loses_after_kill, sound
 
@@ -48,16 +51,23 @@ def test_a_failure_beside_other_items_counts_only_if_it_recurs_alone(tmp_path):
 @pytest.mark.slow
 @pytest.mark.full
 def test_an_interrupted_checklist_still_ends_with_the_result(tmp_path):
+    terminal, its_end = os.openpty()  # Only a terminal shows which item is running.
     with subprocess.Popen(
         [sys.executable, "-m", "seatrial", "doctor", "--system", "builtin", "--nodes", "1"],
-        env=os.environ | {"TMPDIR": str(tmp_path)},
-        stdout=subprocess.PIPE,
-        text=True,
+        env=os.environ | {"TMPDIR": str(tmp_path), "TERM": "xterm"},
+        stdout=its_end,
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.default_int_handler),  # not ignored, as by nohup
     ) as doctor:
-        item = next(line for line in doctor.stdout if "for the item" in line).split()[-1]
+        os.close(its_end)
+        shown = b""
+        while not (item := re.search(rb"for the item ([\w-]+)", shown)):
+            shown += os.read(terminal, 4096)
         doctor.send_signal(signal.SIGINT)
-        ending = " ".join(doctor.stdout.read().split())
+        with suppress(OSError):  # The terminal has been closed.
+            while more := os.read(terminal, 4096):
+                shown += more
+        os.close(terminal)
+    ending = " ".join(Text.from_ansi(shown.decode().replace("\r\n", "\n")).plain.split())
     assert doctor.returncode == 2
-    assert f"abandoned without a result: {item}" in ending and "seatrial search --system" in ending
+    assert f"abandoned without a result: {item[1].decode()}" in ending and "seatrial search --system" in ending
     assert ending.endswith("READY builtin is ready for a trial")
