@@ -131,7 +131,7 @@ def test_a_default_search_passes_a_sound_raft(raft, result_of, variant):
 @pytest.mark.full
 @pytest.mark.parametrize(("has_mistake", "snapshot"), [(False, "passed"), (True, "failed")])
 def test_the_checklist_reads_the_receiver_of_a_snapshot(engine, tmp_path, has_mistake, snapshot):
-    """The status has no digest, and the mistake drops the contents of a received snapshot."""
+    """The status has no digest, and the mistake empties a received snapshot, which a new member also gets."""
     source, call = (RAFT / "raftkv.c").read_text(), "on_snapshot(m, body)"
     emptied = "on_snapshot(&(Message){.index = m->index, .index_term = m->index_term}, body)"
     assert call in source
@@ -141,7 +141,7 @@ def test_the_checklist_reads_the_receiver_of_a_snapshot(engine, tmp_path, has_mi
     space = Space.of({"system": str(system), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"})
     items = run_checklist(Checklist(planned_items(space, 1)), Facts(), space, tmp_path / "runs")
     states = {item.name: item.state for item in items}
-    assert states == dict.fromkeys(CHECKLIST, "passed") | {"snapshot": snapshot}
+    assert states == dict.fromkeys(CHECKLIST, "passed") | {"snapshot": snapshot, "member-replaced": snapshot}
 
 
 @pytest.mark.slow
