@@ -10,6 +10,7 @@ from seatrial.checkers.answers.log import (
     Question,
     Reply,
     Sent,
+    SurveyKind,
     Twinned,
     TwinPurpose,
     TwinsEnded,
@@ -443,3 +444,13 @@ def test_an_object_that_returns_bit_by_bit_was_only_loading():
     for answer in (rows(), rows(1), rows(1, 2)):
         log.read({"n2": answer})
     assert not (log.comparison.expiries.keys or log.comparison.expiries.undecided)
+
+
+@pytest.mark.parametrize(("deadlines", "drifts"), [(1, True), (2, False)])
+def test_each_deadline_may_change_a_field_once(deadlines, drifts):
+    log = Log()
+    send(log, "n7", ["lease"] * deadlines)
+    for names in ("a b", "b", ""):
+        log.read({"n7": {"names": names}}, SurveyKind.UNFAULTED)
+        log.wait(3)
+    assert log.comparison.habits["get"].is_ignored("names") == drifts

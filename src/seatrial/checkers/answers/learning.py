@@ -129,6 +129,7 @@ class Learner:
         self._written = written
         self.watched: dict[str, bool] = {}
         self.moved: dict[Question, dict[tuple[int | None, str], list[float]]] = {}
+        self._steps = Counter[tuple[Question, int | None, str]]()  # the changes of each, apart from counting down
 
     def from_repetition(self, ageing: Ageing, habits: Habits) -> None:
         """Learn from a request that was repeated at once."""
@@ -156,17 +157,21 @@ class Learner:
         return ageing.age_s <= SETTLING_S_MAX and any(self._written.has_in_last_change(after.key, one) for one in new)
 
     def _beyond_deadlines(self, ageing: Ageing, habits: Habits) -> Iterator[tuple[str, str]]:
-        """Yield the differences that no deadline explains. That changes a field once, or makes it count down."""
+        """Yield the differences that no deadline explains. Each changes a field once, or makes it count down."""
         before, after = ageing.before, ageing.after
         if ageing.has_lost_elements or self._has_refilled_page(ageing):  # This explains the others.
             return
+        question = Question(habits.declared.name, after.key)
+        deadlines = sum(self._declared[change.operation].expires for change in self._objects.changes(after.key))
         for path, text in ageing.differences.items():
-            moved = self.moved.setdefault(Question(habits.declared.name, after.key), {})
+            moved = self.moved.setdefault(question, {})
             place = after.node, path
             lower = after.numbers(path) if has_risen(path, after, before) else []
             counts_down = moved.get(place) and lower and lower != moved[place]
-            if place in moved and not counts_down:
-                yield path, text
+            if not counts_down:
+                self._steps[question, after.node, path] += 1
+                if self._steps[question, after.node, path] > max(1, deadlines):
+                    yield path, text
             moved[place] = lower
 
     def _has_refilled_page(self, ageing: Ageing) -> bool:
