@@ -453,4 +453,4 @@ def test_each_deadline_may_change_a_field_once(deadlines, drifts):
     for names in ("a b", "b", ""):
         log.read({"n7": {"names": names}}, SurveyKind.UNFAULTED)
         log.wait(3)
-    assert log.comparison.habits["get"].is_ignored("names") == drifts
+    assert log.comparison.habits["get"].is_ignored_over_time("names") == drifts
