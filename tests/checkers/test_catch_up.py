@@ -7,7 +7,7 @@ from seatrial.checkers.catch_up import CatchUp
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.harness.trial.judge.checking import node_checkers
 from seatrial.harness.trial.judge.run_record import StatusTraits
-from seatrial.history import FaultEvent, History, Standstill, StatusSample
+from seatrial.history import FaultEvent, History, Op, OpType, Standstill, StatusSample
 
 SECOND = 1_000_000_000
 
@@ -183,3 +183,30 @@ def test_a_deposed_leader_that_never_rejoins_is_stuck_at_any_position(applied, o
         one for checker in node_checkers(StatusTraits(), statuses) for one in checker.check(evidence).anomalies
     ]
     assert [(one.name, one.node) for one in anomalies] == [("replica-stuck", 1)] * stuck
+
+
+@pytest.mark.parametrize(
+    ("leader", "follower", "request_s", "stuck"),
+    [
+        pytest.param({}, 10, 0, [], id="a request before the election"),
+        pytest.param({}, 10, 41, [], id="a request after the last status"),
+        pytest.param({}, 10, 5, [1, 2], id="a request to the new leader"),
+        pytest.param({}, 9, 0, [2], id="a follower behind the leader"),
+        pytest.param({"commit_index": 11}, 10, 0, [1, 2], id="a known commit"),
+        pytest.param({"last_index": 10}, 10, 0, [1, 2], id="a log without the entry"),
+    ],
+)
+def test_a_new_leader_without_a_commit_index_is_stuck_only_after_a_request(leader, follower, request_s, stuck):
+    statuses = [
+        StatusSample(time_ns=second * SECOND, node=node, group="g", role=role, last_applied=index, **more)
+        for second in range(41)
+        for node, role, index, more in (
+            (1, "leader" if second > 1 else "follower", 10, leader),
+            (2, "follower", follower, {}),
+            (3, "follower", 11, {}),
+        )
+    ]
+    history = History([Op(index=0, time_ns=request_s * SECOND, client=1, type=OpType.INVOKE, f="read", key="k")])
+    verdict = CatchUp().check(Evidence(history=history, statuses=statuses))
+    assert verdict.validity is (Validity.INVALID if stuck else Validity.UNKNOWN)
+    assert sorted(anomaly.node for anomaly in verdict.anomalies) == stuck

@@ -5,14 +5,15 @@ show that a slow replica never catches up, so a replica that still advances is U
 
 Invariant: a replica is reported only if it responded, in one incarnation, with the same position for `STUCK_S` seconds
 after the faults, while a replica was or had been ahead of it. So is a leader that ignores the leader of a later term
-for that long. Time in which the harness was stalled does not count.
+for that long. Time in which the harness was stalled does not count. A new leader without a commit index is not stuck
+before it has had a request, and neither are the replicas that have reached it (`idle_leader`).
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise, takewhile
 from operator import attrgetter
 from typing import Final
@@ -21,11 +22,14 @@ from seatrial.assumptions import Check, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.findings import Findings
-from seatrial.history import StatusSample
+from seatrial.history import OpType, StatusSample
 from seatrial.idle_leader import committed_by_leader, has_applied
 
 STUCK_S: Final = 25.0
 _NANOSECONDS: Final = 1_000_000_000
+_MAY_BE_IDLE: Final = (
+    "the new leader had had no request, and may commit only at its first, which `commit_index` in the status would show"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +66,7 @@ class CatchUp:
             if not self.rolls_back and (relapse := _relapse(reference, highest_applied[group], evidence)):
                 stuck.append(relapse)
             committed = committed_by_leader([samples[-1] for samples in by_node.values()])
+            idle_at = _index_of_idle_new_leader([samples[-1] for samples in by_node.values()], evidence)
             for samples in by_node.values():
                 if samples is reference:
                     continue
@@ -69,6 +74,8 @@ class CatchUp:
                 if has_applied(samples[-1], committed):
                     continue
                 if anomaly := _lag(samples, reference, evidence):
+                    if has_applied(samples[-1], idle_at):
+                        anomaly = replace(anomaly, name="replica-behind", message=f"{anomaly.message}; {_MAY_BE_IDLE}")
                     (stuck if anomaly.name == "replica-stuck" else behind).append(anomaly)
         if not (compared or stuck):
             return Verdict.skipped(self.name, "no leader and follower reported their state after the faults")
@@ -88,6 +95,25 @@ class CatchUp:
         if self.rolls_back or any(samples[-1].last_applied is None for samples in replicas):
             return leaders[0] if leaders else None
         return max([*leaders, *replicas], key=lambda samples: samples[-1].last_applied or 0)
+
+
+def _index_of_idle_new_leader(replicas: Sequence[StatusSample], evidence: Evidence) -> int | None:
+    """Return the applied index of a leader that reports no commit index, and has had no request since its election.
+
+    Such a leader may not know that its last entries are committed. `replicas` are the last samples of one group.
+    """
+    leader = next((replica for replica in replicas if replica.role == "leader"), None)
+    if leader is None or leader.commit_index is not None:
+        return None
+    answers = (sample for sample in evidence.statuses if sample.role is not None)
+    own = _by_group_and_node(answers)[leader.group][leader.node]
+    claim = attrgetter("role", "term", "incarnation")
+    tenure = [*takewhile(lambda sample: claim(sample) == claim(leader), reversed(own))]
+    if len(tenure) in (0, len(own)):
+        return None
+    if any(op.type is OpType.INVOKE and tenure[-1].time_ns <= op.time_ns < leader.time_ns for op in evidence.history):
+        return None
+    return committed_by_leader([replace(replica, commit_index=replica.last_applied) for replica in replicas])
 
 
 def _has_deposed(leader: StatusSample, other: StatusSample) -> bool:

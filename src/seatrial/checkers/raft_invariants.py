@@ -9,7 +9,7 @@
 
 Only atomic samples can show one index beyond another. If a system reads its leader, term and indexes separately, as
 etcd does, `atomic=False` checks that values do not decrease, and election safety as far as `one_leader` can prove it.
-A wiped node starts from scratch.
+A wiped node starts from scratch. The zeros of a node that has stopped itself are no values (`blank_statuses`).
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 
 from seatrial.assumptions import Assumption, Check, given_by, how_to_set
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.blank_statuses import informative_statuses
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.one_leader import Tenure, have_committed_concurrently, tenures_of, two_leaders
@@ -69,7 +70,7 @@ class RaftInvariants:
             return Findings(self.name).verdict({}, doubt="nothing to check: no node reported its status")
         if all(one.term is one.commit_index is one.last_applied is one.last_index is None for one in samples):
             return Verdict.skipped(self.name, "the nodes report no Raft term or index")
-        went_back = _went_back(evidence.statuses, evidence.faults)
+        went_back = _went_back(informative_statuses(evidence), evidence.faults)
         found = Findings(self.name, (one for one in went_back if not (self.rolls_back and "-index-" in one.name)))
         claimed = [] if self.leaders_share_terms else tenures_of(samples)
         tenures = claimed if self.atomic else self._confirmed_tenures(claimed, evidence)
@@ -117,7 +118,7 @@ class RaftInvariants:
 
 
 def _answered(evidence: Evidence) -> list[StatusSample]:
-    return sorted((one for one in evidence.statuses if one.role is not None), key=lambda one: one.time_ns)
+    return [one for one in informative_statuses(evidence) if one.role is not None]
 
 
 def _restarts_between_terms(samples: Sequence[StatusSample], faults: Sequence[FaultEvent]) -> int:

@@ -3,6 +3,9 @@
 State machine safety (Raft §5.4.3) is checked over the whole trace: two samples of a group with the same `last_applied`
 must have equal digests. Convergence is checked on each node's last sample.
 
+A digest that is not read together with its index may belong to an earlier or a later one. It then shows a difference
+only if the replica was at rest.
+
 A node is assumed to host only the groups that it reports, since a partition has replicas on only some nodes. A node
 that never reported anything counts as missing from all groups.
 
@@ -14,20 +17,32 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from typing import Final
 
 from seatrial.assumptions import Check, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.blank_statuses import informative_statuses
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.findings import LISTED_MAX, Findings
 from seatrial.history import StatusSample
 from seatrial.idle_leader import committed_by_leader, has_applied
 from seatrial.text.wording import plural
 
+_UNPROVEN: Final = (
+    "digests differed at one applied index only while entries were being applied, which proves nothing unless the "
+    "status is declared atomic"
+)
 
+
+@dataclass(frozen=True, slots=True)
 class ReplicaEquality:
-    """A checker for equal digests at equal applied indexes, and for equal indexes at the end."""
+    """A checker for equal digests at equal applied indexes, and for equal indexes at the end.
 
+    Set `atomic` to false if a status may have read its digest and its applied index at different instants.
+    """
+
+    atomic: bool = True
     name = "replica-equality"
 
     def checks(self, evidence: Evidence) -> list[Check]:
@@ -37,7 +52,12 @@ class ReplicaEquality:
     def check(self, evidence: Evidence) -> Verdict:
         if not evidence.statuses:
             return Findings(self.name).verdict({}, doubt="nothing to check: no node reported its status")
-        anomalies, compared = _divergences(evidence.statuses)
+        samples = informative_statuses(evidence)
+        anomalies, compared = _divergences(samples)
+        remarks = []
+        if anomalies and not self.atomic:
+            anomalies, _ = _divergences(_at_rest(samples, evidence.duration_ns))
+            remarks = [] if anomalies else [_UNPROVEN]
         of_members = evidence.without_former_members()
         behind = _behind_at_the_end(of_members)
         found = Findings(self.name, anomalies)
@@ -46,15 +66,40 @@ class ReplicaEquality:
             listed = tuple(behind[:LISTED_MAX])
             return replace(found.verdict(stats, doubt="; ".join(one.message for one in listed)), anomalies=listed)
         if compared:
-            return replace(found.verdict(stats), reason="; ".join(_left_out(of_members.statuses)[:LISTED_MAX]))
+            remarks += _left_out(of_members.statuses)[:LISTED_MAX]
+            return replace(found.verdict(stats), reason="; ".join(remarks))
         replicas = {(sample.group, sample.node) for sample in evidence.statuses}
         if len(replicas) > len({group for group, _ in replicas}):
-            return found.verdict(stats, doubt="no two nodes reported a digest at the same applied index")
+            doubt = _UNPROVEN if remarks else "no two nodes reported a digest at the same applied index"
+            return found.verdict(stats, doubt=doubt)
         return replace(found.verdict(stats), not_checked="no group has two replicas to compare")
 
     def account(self, evidence: Evidence, verdict: Verdict) -> list[Count]:
         comparisons = verdict.stats.get("compared", 0) + verdict.stats.get("divergences", 0)
         return [Count(CountKind.STATUS_FIELDS, "digest", comparisons)]
+
+
+def _at_rest(samples: Sequence[StatusSample], load_ended_ns: int) -> list[StatusSample]:
+    """Return the samples whose digest belongs to their applied index, whichever of the two was read first.
+
+    That holds if the process reported the same index both before and after the sample, or the same index and digest
+    twice in a row. It also holds for a replica's last answer after the load, because a run ends by polling the idle
+    replicas until a difference has disappeared or has lasted.
+    """
+    replicas: dict[tuple[str, int], list[StatusSample]] = defaultdict(list)
+    for sample in samples:
+        if sample.last_applied is not None:
+            replicas[sample.group, sample.node].append(sample)
+    resting = []
+    for answers in replicas.values():
+        for place, sample in enumerate(answers):
+            neighbours = [*answers[max(place - 1, 0) : place], *answers[place + 1 : place + 2]]
+            position = sample.incarnation, sample.last_applied
+            unmoved = [other.digest for other in neighbours if (other.incarnation, other.last_applied) == position]
+            is_final = sample is answers[-1] and sample.time_ns >= load_ended_ns
+            if len(unmoved) == 2 or sample.digest in unmoved or is_final:
+                resting.append(sample)
+    return sorted(resting, key=lambda sample: sample.time_ns)
 
 
 def _divergences(samples: Iterable[StatusSample]) -> tuple[list[Anomaly], int]:

@@ -23,7 +23,7 @@ from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.scripted.errors import CheckFailed
-from seatrial.harness.trial.judge.checking import Checks, raft_invariants
+from seatrial.harness.trial.judge.checking import Checks, raft_invariants, replica_equality
 from seatrial.harness.trial.judge.run_record import RunRecord, StatusTraits
 from seatrial.harness.trial.live.live_record import judge_live
 from seatrial.history import History, OpType
@@ -57,6 +57,8 @@ def by_name(name: Any, driver: Driver) -> Checker:
         return as_checker(plugins.find(name))
     if name not in CHECKERS:
         raise ValueError(unknown_name_message("checker", name, CHECKERS))
+    if name == "replica-equality":
+        return replica_equality(StatusTraits.of(driver))
     checker = raft_invariants(StatusTraits.of(driver)) if name == "raft-invariants" else CHECKERS[name]()
     if isinstance(checker, Linearizability):  # Disable NumPy, because a simulated process cannot import it.
         return replace(checker, configurations_max=CONFIGURATIONS_MAX, numpy_from=None)

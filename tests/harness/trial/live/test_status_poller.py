@@ -23,7 +23,7 @@ class Polled(Standings):
     def __init__(self, *, has_engine=False):
         self.has_engine, self.cues, self.began = has_engine, Cues(), now()
         self.applied, self.delays_s, self.hung, self.down, self.asked = 1, [], set(), set(), []
-        self.samples = []
+        self.samples, self.digest = [], None
         self.poll = StatusPoll(self, self.samples.append, self.now_ns)
 
     def now_ns(self):
@@ -40,7 +40,7 @@ class Polled(Standings):
         if node in self.hung | self.down:
             await asyncio.sleep(timeout if node in self.hung else 0)
             return [NodeStatus(node=node, group="g", error="no response")]
-        status = NodeStatus(node=node, group="g", role=UP, last_applied=self.applied)
+        status = NodeStatus(node=node, group="g", role=UP, last_applied=self.applied, digest=self.digest)
         await asyncio.sleep(self.delays_s.pop() if self.delays_s else 0)
         return [status]
 
@@ -114,3 +114,14 @@ async def test_under_the_engine_a_stopped_node_is_polled_rarely_but_closely_from
             cluster.applied = applied
         await asyncio.sleep(0.12)
     assert cluster.seen(1)[-4:] == ["no response", 0, 1, 2]
+
+
+@pytest.mark.parametrize(("digest", "recorded"), [(None, [1, 2]), ("a", [1, 1, 2, 2])])
+@in_virtual_time
+async def test_the_first_repetition_of_a_digest_is_recorded(digest, recorded):
+    nodes = Polled()
+    nodes.digest = digest
+    for applied in (1, 1, 1, 2, 2, 2):
+        nodes.applied = applied
+        await nodes.poll.ask(1)
+    assert nodes.seen(1) == recorded

@@ -347,7 +347,7 @@ def node_checkers(traits: StatusTraits, statuses: Sequence[StatusSample]) -> lis
     has_digests = traits.gives_digests or any(sample.digest is not None for sample in statuses)
     checkers: list[ClusterChecker] = [raft_invariants(traits)] if traits.tells_leader else []
     if has_indexes and has_digests:
-        checkers.append(ReplicaEquality())
+        checkers.append(replica_equality(traits))
     has_several_nodes = len({sample.node for sample in statuses}) > 1
     can_show_lag = (has_indexes or has_digests) and has_several_nodes
     last_answers = {(sample.group, sample.node): sample for sample in statuses if sample.role is not None}
@@ -365,6 +365,11 @@ def raft_invariants(traits: StatusTraits) -> RaftInvariants:
     return RaftInvariants(
         atomic=traits.is_atomic, rolls_back=traits.rolls_back, leaders_share_terms=traits.leaders_share_terms
     )
+
+
+def replica_equality(traits: StatusTraits) -> ReplicaEquality:
+    # A driver's `digest` method is called between two statuses, and its result is kept only if the index has not moved.
+    return ReplicaEquality(atomic=traits.is_atomic or traits.gives_digests)
 
 
 def verdict_of_exits(exits: Sequence[NodeExited], sites: Sequence[CrashSite] = ()) -> Verdict:

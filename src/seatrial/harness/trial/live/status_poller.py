@@ -52,6 +52,7 @@ class StatusPoll:
         self._now_ns = now_ns
         # The responses to concurrent requests could be recorded in the wrong order, as if an index had decreased.
         self._asking: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._previous: dict[tuple[int, str], NodeStatus | None] = {}  # what was recorded before `_last`
         self._last: dict[tuple[int, str], tuple[NodeStatus, int]] = {}  # the last recorded status, and its time
         self._answered_ns: dict[int, int] = {}
         self._poll_often_until_ns: dict[int, float] = {}
@@ -154,10 +155,14 @@ class StatusPoll:
 
     def _note(self, status: NodeStatus) -> None:
         now_ns = self._now_ns()
-        last, last_ns = self._last.get((status.node, status.group), (None, 0))
-        if status == last and now_ns - last_ns < UNCHANGED_MAX_NS:
+        replica = status.node, status.group
+        last, last_ns = self._last.get(replica, (None, 0))
+        # The first repetition of a digest is kept, because it shows that the replica was at rest.
+        is_news = status != last or (status.digest is not None and last != self._previous.get(replica))
+        if not is_news and now_ns - last_ns < UNCHANGED_MAX_NS:
             return
-        self._last[status.node, status.group] = status, now_ns
+        self._previous[replica] = last
+        self._last[replica] = status, now_ns
         sample = StatusSample(time_ns=now_ns, **{name: getattr(status, name) for name in FIELDS})
         self.progress.add(sample)
         if self._keep:
