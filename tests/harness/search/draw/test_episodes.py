@@ -19,11 +19,12 @@ pytestmark = pytest.mark.slow
 @pytest.mark.full
 def test_the_kinds_of_episode_follow_their_weights():
     cycle = sum(generator.search * generator.cost for generator in GENERATORS)
-    space = Space.of(ETCD | {"nodes": 3, "workloads": ("watch", "operations"), "seed": 0})
+    all_members = {"members_min": "3"}  # With two members, some kinds of episode cannot be drawn.
+    space = Space.of(ETCD | {"nodes": 3, "workloads": ("watch", "operations"), "seed": 0, "options": all_members})
     trials = math.lcm(cycle, SMALL) // SMALL
     episodes = episodes_in(map(space.trial, range(trials)))
     turns = math.lcm(cycle, SMALL) // cycle
-    drawn = Counter(episode.purpose for episode in episodes)
+    drawn = Counter(episode.purpose for episode in episodes if episode.purpose != "minority")  # Endings take no turn.
     by_weight = Counter({one.purpose: one.search * turns for one in GENERATORS})
     assert not by_weight - drawn
     assert list(drawn - by_weight) == ["mixed"]  # for the faults that are due
