@@ -89,7 +89,7 @@ def test_the_stored_exact_run_keeps_its_verdict_and_is_not_claimed_to_replay(rel
     assert seatrial(release, "check", "exact")[0] == 1
     if reason := EXACT.unavailable():
         pytest.skip(reason)
-    status, output = seatrial(release, "run", "exact/trial.toml", "--out", "again")
+    status, output = seatrial(release, "run", "exact/trial.toml", "--keep-going", "--out", "again")
     assert status == 1 and "replayed exactly" not in output, output
     assert injected(release / "again") == injected(release / "exact")
 
