@@ -314,7 +314,11 @@ def _with_full_name(finding: Finding, test_file: str) -> Finding:
 def _test_file_in_output(finding: Finding) -> str:
     """Return the file in pytest's summary, the first in its traceback, or the module in unittest's heading."""
     name, node = re.escape(finding.test), re.escape(finding.test).replace(r"\.", r"(?:\.|::)")
-    patterns = (rf"^FAILED (\S+\.py)::{node}( |$)", rf"_ {name} _+$[\s\S]*?^(\S+\.py):\d+: ", rf": {name} \(([\w.]+)\)")
+    patterns = (
+        rf"^FAILED (\S+\.py)::{node}( |$)",
+        rf"_ {name} _+$[\s\S]*?^(\S+\.py):\d+: ",
+        rf"^(?:FAIL|ERROR): {name} \(([\w.]+)\)",
+    )
     matches = (re.search(pattern, finding.output, re.MULTILINE) for pattern in patterns)
     return next((match[1] for match in matches if match), "")
 

@@ -136,7 +136,7 @@ def test_an_item_fails_with_its_mistake(engine, tmp_path, name):
 
 @pytest.mark.parametrize(
     ("mistake", "state", "text"),
-    [("", "passed", "twins"), (ADD_AGAIN, "failed", "answer-changed")],
+    [("", "passed", "unfaulted copies"), (ADD_AGAIN, "failed", "answer-changed")],
     ids=["sound", "twice"],
 )
 @pytest.mark.sampled(1)

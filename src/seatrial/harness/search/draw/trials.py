@@ -117,6 +117,9 @@ class Space:
         on_followers = [choice for choice in space.choices if choice.target in FOLLOWERS]
         if base.nodes == 1 and on_followers:
             raise BadTrial(f"{on_followers[0].kind}:{on_followers[0].target} needs at least 2 nodes; the cluster has 1")
+        requested = {choice.kind for choice in space.choices}
+        if "faults" in fixed and AddMember.name in requested and RemoveMember.name not in requested:
+            raise BadTrial(f"{AddMember.name} adds only a node that was removed: add {RemoveMember.name} to --faults")
         return space
 
     @property
