@@ -178,7 +178,8 @@ def read(
     passes = _passed_tests(output)
     if events:
         passes = [*(passes or ()), *reported.passes]
-    usage_error = reported.usage_error or usage_error_in(output) if status > 0 and not named and not ran else ""
+    has_failed_before_tests = status > 0 and not named and not ran
+    usage_error = (reported.usage_error or usage_error_in(output)) if has_failed_before_tests else ""
     return Reading(
         failures=tuple(shortened),
         ran=ran,

@@ -198,7 +198,8 @@ class Track:
     def ran_no_test(self) -> bool:
         """Whether the case has skipped itself. A subtest may also have another name in each run."""
         is_missing = self.is_subtest and self.schedules > 0 and self.case.subtest not in self.first.passes
-        return (self.first.ran == 0 or is_missing) and not (self.suspects or self.lookout.accepted)
+        has_failed = bool(self.suspects or self.lookout.accepted)
+        return (self.first.ran == 0 or is_missing) and not has_failed
 
     @property
     def cannot_be_tested(self) -> bool:

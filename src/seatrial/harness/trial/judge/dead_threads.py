@@ -290,6 +290,12 @@ def _allows_exit(event: FaultEvent) -> bool:
     return event.fault in FAULTS and FAULTS[event.fault].may_exit
 
 
+def _has_spared(heal: FaultEvent, node: int | None) -> bool:
+    """Return whether the fault that ends with this event had no effect on the node."""
+    unaffected = (heal.evidence or {}).get(UNAFFECTED, ())
+    return heal.bit is False or node in unaffected
+
+
 def _has_met_error(death: Problem, faults: Sequence[FaultEvent], *, within_ns: float) -> bool:
     """Return whether the node has met a fault that allows an exit, and that ended at most `within_ns` before a death.
 
@@ -300,7 +306,7 @@ def _has_met_error(death: Problem, faults: Sequence[FaultEvent], *, within_ns: f
         if event.type != "inject" or death.node not in event.targets or not _allows_exit(event):
             continue
         heal = heals.get(event.id)
-        if heal and (heal.bit is False or death.node in (heal.evidence or {}).get(UNAFFECTED, ())):
+        if heal and _has_spared(heal, death.node):
             continue
         end_ns = heal.time_ns + within_ns if heal else math.inf
         if death.time_ns is None or event.time_ns <= death.time_ns <= end_ns:
