@@ -1,4 +1,8 @@
-"""Rejects the releases of a named system that its driver cannot start, before any of them is fetched."""
+"""Rejects the releases of a named system that its driver cannot start, before any of them is fetched.
+
+The drivers have started MongoDB 5.0.0 and 8.3.7, NATS 2.10.25 and 2.15.1, Patroni 2.1.2 and 4.1.6, PostgreSQL 12.2 and
+18.6, PySyncObj 0.3.8 and 0.3.17, RabbitMQ 3.8.12 and 4.2.5, and Redis 6.2.5 and 8.8.0.
+"""
 
 import re
 

@@ -1,4 +1,9 @@
-"""Removes credentials from a recorded message. They are recognized by their names, or as values of variables."""
+"""Removes credentials from a recorded message. They are recognized by their names, or as values of variables.
+
+In a JSON body, a secret name covers every string and number inside its field, and the `value` of an object whose `name`
+it is. The value of a secret variable must have at least six characters. From eight characters on, it is also removed
+from longer texts, binary bodies and RESP commands, unless it is a number or a plain word.
+"""
 
 from __future__ import annotations
 
