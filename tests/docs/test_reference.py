@@ -108,7 +108,7 @@ VERDICT_KEYS = {
     "versions": "The versions of Seatrial, Python, the host and the system, as its program reports it.",
     "program": "The path of the system's program, if it is known.",
     "checkers": "Each checker's [verdict](python-api.md#verdict), with its anomalies.",
-    "problems": "The first occurrence of each [signature](glossary.md), even if it does not affect `validity`.",
+    "problems": "The first anomaly with each [signature](glossary.md).",
     "deletions": "The trial's `deletions`, which a search finds out once.",
     "doubts": "The reasons why the run is not a pass, such as a fault that had no effect. `caused_by` is the "
     "signature of the anomaly from which a doubt follows, if there is one.",
@@ -128,7 +128,8 @@ INTERNAL = {
     for name, members in {
         "cluster": "allow_late_exit close connected_majority draw_from excuse_exit excuse_exits exits_of filtered "
         "last_state leaders_in links member_came member_left overdue_nodes poll record_messages sent_messages "
-        "still_serving unsupported_reason is_meant_to_run majority_under membership running_members standings",
+        "still_serving unsupported_reason is_meant_to_run majority_under membership running_members standings "
+        "last_command omits_fault record_stacks watching_nodes",
         "Driver": "companion_ports gives_digests implements linked_ports tells_leader",
         "Node": "node",
         "cluster.kv": "close",
@@ -361,7 +362,7 @@ def on_processes(need: str) -> str:
     """Describe what a fault with this need requires on real processes."""
     if need in NEEDS:
         return TAKES[need]
-    return {"messages": "system `builtin`", "packets": "`--env netns`"}.get(need, "yes")
+    return {"messages": "system `builtin`", "packets": "`--env netns`", "engine": "`--env exact`"}.get(need, "yes")
 
 
 def simulated(need: str) -> str:
@@ -425,6 +426,8 @@ def support() -> Iterator[str]:
         # Namespaces support every fault, so a reason that also applies there concerns the system or the host.
         reason = ENVIRONMENTS[environment].lacks(OwnDriver(None, {}), need)
         if reason and (environment == "sim" or reason != ENVIRONMENTS["netns"].lacks(OwnDriver(None, {}), need)):
+            return "no"
+        if need == "engine" and not ENVIRONMENTS[environment].has_engine:
             return "no"
         able = [name for name, its in scripted.items() if environment in its and (name, need) != ("`up`", "images")]
         return ", ".join(able)

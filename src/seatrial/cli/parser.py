@@ -482,7 +482,7 @@ def up(
         ),
     ] = None,
     *,
-    system: Annotated[str, Option(help="The system to start: a name from `seatrial list systems`.")] = BUILTIN,
+    system: Annotated[str, Option(help="A name from `seatrial list systems`, FILE.toml or FILE.py:NAME.")] = BUILTIN,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
     system_binary: SystemBinary = None,
     compose: Compose = None,

@@ -223,7 +223,7 @@ class ScenarioCluster(RecordedCluster):
         """Check everything that was recorded.
 
         Args:
-            names: Names from `checking.CHECKERS`, `file.py:Name` references, or functions of the run that yield
+            names: Names from `seatrial list checkers`, `file.py:Name` references, or functions of the run that yield
                 anomalies. By default, every checker that applies runs.
 
         Raises:

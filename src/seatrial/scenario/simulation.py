@@ -115,7 +115,7 @@ class Simulation:
                 failure.add_note(f"{what} failed as well: {type(error).__name__}: {error}")
 
     def close(self) -> None:
-        """Cancel a body that timed out, and give it CLOSE_S virtual seconds to clean up."""
+        """Cancel a body that timed out, and give it ten virtual seconds to clean up."""
         if self._overdue is not None:
             self._overdue.cancel()
             run_world(self.hosts.world, self.hosts.world.now_us + int(CLOSE_S * 1_000_000), until=self._overdue)

@@ -19,7 +19,7 @@ MAX_DELAY_LIMIT_S: Final = 60  # Longer delays would look like hangs.
 
 def stress(
     command: Annotated[
-        list[str] | None, Argument(help="`go test ...`, `cargo test ...` or any other command, after --.")
+        list[str] | None, Argument(help="The test command, such as `go test`, `pytest` or `mvn test`, after --.")
     ] = None,
     *,
     time_limit: Annotated[
@@ -90,6 +90,8 @@ def stress(
     \b
         seatrial stress -- go test ./raft
         seatrial stress -- cargo test --test election
+        seatrial stress -- pytest tests
+        seatrial stress -- mvn test
         seatrial stress --runs 50 --out found -- ./any-program
     """
     if not command:

@@ -343,10 +343,10 @@ class Driver:
         return None
 
     def packages(self) -> Mapping[str, Any]:
-        """Return the packages that the system requires, keyed by package manager: pip, debian, conda, maven or go.
+        """Return the packages that the system requires, by package manager: pip, debian, conda, maven, go or cargo.
 
         An example is `{"debian": {"redis-server": "redis-server"}}`, which maps a package to its program. The format is
-        that of the `[packages]` table in a known bug's TOML file. Missing packages are installed into the cache before
+        that of the `[packages]` table in a system file. Missing packages are installed into the cache before
         the first start, and added to the nodes' PATH and CLASSPATH.
         """
         return {}

@@ -159,7 +159,7 @@ def operation(
         grows: The paths of its counters, which never fall below a value in an earlier answer, also that of a change.
         expires: Whether the result of a change disappears or changes by itself.
         resets: Whether a change may lower a counter. Old keys also get it.
-        arguments: The values to draw for each parameter, such as `{"size": "1..65536", "id": "optional {add.id}"}`.
+        arguments: The values to draw for each parameter, such as `dict(size="1..65536", id="optional {add.id}")`.
             `seatrial docs guides/operations` describes the notation.
         weight: How often a change is sent, relative to the others.
         deferred: Whether the system stores a change only some time after its response, so that a crash may undo it.

@@ -93,7 +93,11 @@ def _ends_with_all_stopped(episode: Episode) -> bool:
 
 
 def _ending(before: Sequence[PlannedFault], scope: Scope, rng: Rng) -> list[PlannedFault]:
-    """Return the faults of an ending that follows these faults."""
+    """Return the faults of an ending that follows these faults.
+
+    The minority has a node that takes part in an election, the latest leader, or only followers. In the last case, the
+    leader is often asked to hand over to one of them.
+    """
     setting, kind = scope.setting, rng.choice(_absences(scope))
     absence = PlannedFault(
         at_us=end_us(before) + ARMED_US if before else 0,

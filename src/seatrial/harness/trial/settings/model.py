@@ -84,7 +84,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     clients: int | None = None  # for each workload; None uses the workload's own number
     rate: float | None = None  # operations per second of each workload; 0 means no limit
     value_size: int | None = None  # in bytes
-    load_shape: Literal["steady", "varied", "bursts"] | None = None  # None: steady, but quiet during the last fault
+    load_shape: Literal["steady", "varied", "bursts"] | None = None  # None: varied if `faults` is set
     # Whether the clients send a search's further kinds of request. None: only with the load shape `bursts`.
     is_searched: bool | None = None
     # Whether those requests delete keys. With None, a separate cluster first shows whether that is safe.
@@ -104,7 +104,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     outage_wait_s: float | None = None  # written by a search: an outage that lasts this long ends the trial, unproven
     holds: bool | None = None  # With `--env exact`, False holds threads only for a fault, and True also during a stall.
     coverage: bool | None = None  # False: `--env exact` is faster, but records none and holds at fewer places
-    fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: at most 3 s
+    fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: from the failover time
     tunables: dict[str, str] | None = None  # the options that the seed picked; `options` override them
     generated: Generated | None = None  # written by a run: its plan, which a replay uses
     recording: str | None = None  # the execution that a run with `--env exact` must repeat
