@@ -51,6 +51,7 @@ class Generator:
 
 
 MIXED: Final = Generator("mixed", draw_mixed, run=1, search=4, cost=1)
+RELAPSE: Final = Generator("relapse", draw_relapse, run=0, search=18, cost=1)
 # A plan has its episodes in this order. Those that leave much data come last, because it slows the others down.
 # A new weight for `run` changes the plan of every seed.
 GENERATORS: Final = (
@@ -64,7 +65,7 @@ GENERATORS: Final = (
     Generator(OBLIGATION, draw_obligation, run=0, search=2, cost=2),
     Generator("member", draw_lost_member, run=0, search=2, cost=3),
     Generator("lapse", draw_lapse, run=0, search=6, cost=1),
-    Generator("relapse", draw_relapse, run=0, search=18, cost=1),
+    RELAPSE,
     Generator("tail", draw_tail, run=0, search=3, cost=2),
     Generator("absence", draw_absence, run=0, search=3, cost=5),
 )

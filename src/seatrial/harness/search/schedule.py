@@ -97,10 +97,11 @@ def next_trial(space: Space, campaign: Campaign, memory: Memory) -> Trial:
 
 
 def next_trial_of_rounds(space: Space, campaign: Campaign, memory: Memory) -> Trial:
-    """Draw the next trial of rounds, and count it in `memory`. It avoids only the faults of accepted findings."""
+    """Draw the next trial of rounds, and count it in `memory`. The rounds avoid only accepted findings' faults."""
     number = memory.trials_of_rounds or 0
     memory.trials_of_rounds = number + 1
-    trial = trial_of_rounds(space, campaign.facts, number, avoided_by_rounds(campaign.findings.stored))
+    avoided = avoided_by_rounds(campaign.findings.stored)
+    trial = trial_of_rounds(space, campaign.facts, number, avoided, campaign.faults_of_findings())
     return _without_suspected_tunables(space, campaign, trial)
 
 

@@ -4,6 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from seatrial.harness.drivers import registry as systems
+from seatrial.harness.faults.episodes import episodes_of
+from seatrial.harness.faults.generators.member_changes import growth_in
+from seatrial.harness.faults.plan import FaultPlan, Load
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.rounds import obstacle_to_rounds, trial_of_rounds
@@ -45,3 +48,25 @@ def test_a_search_of_an_upgrade_has_no_rounds(space_of):
     assert not obstacle_to_rounds(space_of(), Facts())
     assert "accepted" in obstacle_to_rounds(space_of(faults=("kill",)), Facts(), avoided=["kill"])
     assert "--upgrade-from" in obstacle_to_rounds(space_of(faults=("kill", "upgrade")), Facts())
+
+
+def with_relapses(space, **avoided):
+    """Return the trials that end with a fault of a node that is catching up, each with its episodes."""
+    trials = [trial_of_rounds(space, Facts(), number, **avoided) for number in range(30)]
+    pairs = [(trial, episodes_of(FaultPlan.from_data(trial.plan))) for trial in trials]
+    return [(trial, episodes) for trial, episodes in pairs if episodes[-1].load is Load.RELAPSE]
+
+
+def test_a_disk_error_can_hit_a_node_that_catches_up_after_rounds(space_of):
+    found = with_relapses(space_of(faults=("partition", "kill", "disk-error", "remove-member")))
+    assert 5 <= len(found) <= 20
+    assert "disk-error" in {episodes[-1].faults[-1].kind for _, episodes in found}
+    for trial, episodes in found:
+        assert episodes[0].faults[0].kind == "rounds"
+        assert not any(map(growth_in, episodes))
+        assert trial.duration_s < 5  # The run does not wait for the longest time that its rounds may take.
+
+
+def test_the_fault_of_an_earlier_finding_does_not_follow_rounds(space_of):
+    found = with_relapses(space_of(faults=("partition", "kill", "disk-error")), avoided_afterwards={"disk-error"})
+    assert {fault.kind for _, episodes in found for fault in episodes[-1].faults} == {"partition", "kill"}

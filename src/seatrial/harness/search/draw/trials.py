@@ -182,7 +182,7 @@ class Space:
         number = (seed - self.base.seed) % SEQUENCE
         settings = self._sequence[number]
         trial = self._trial_without_plan(seed, settings, facts, rng)
-        possible = self._choices_for(trial.nodes)
+        possible = self.choices_for(trial.nodes)
         not_avoided = [choice for choice in possible if by_name(choice.kind).name not in avoided]
         scope = Scope(not_avoided or possible, setting_of(trial, self.driver))
         # A search is VALID only if each fault that the user has named took effect, even if it has only one trial.
@@ -247,7 +247,7 @@ class Space:
         texts = [str(option_text(value)) for value in values if value is not None]
         return [] if tunable in self.base.options else texts
 
-    def _choices_for(self, nodes: int) -> list[Choice]:
+    def choices_for(self, nodes: int) -> list[Choice]:
         choices = [choice for choice in self.choices if choice != UPGRADE]
         if nodes == 1:
             choices = [choice for choice in choices if choice.target not in FOLLOWERS]
@@ -302,7 +302,7 @@ class Space:
         """Return the numbers of nodes that trials may have, each with its weight."""
         sizes: dict[int, float] = {}
         if "nodes" not in self.fixed and not self.driver.node_count:
-            sizes = {nodes: weight for nodes, weight in OTHER_SIZES.items() if self._choices_for(nodes)}
+            sizes = {nodes: weight for nodes, weight in OTHER_SIZES.items() if self.choices_for(nodes)}
         survives_crash_of_all = set(TOTAL_CRASHES) <= set(self.driver.survives_on_all_nodes)
         if not survives_crash_of_all:
             sizes.pop(1, None)  # Such a system relies on its replicas for durability, so one node is too few.

@@ -412,6 +412,10 @@ class Campaign:
         frequent = (finding for finding in self.findings if len(finding.seeds - self.rounds.seeds) > seeds_max)
         return {kind for finding in frequent for kind in self._faults_to_avoid(finding)}
 
+    def faults_of_findings(self) -> set[str]:
+        """Return the kinds of fault without which no finding so far should recur."""
+        return {kind for finding in self.findings for kind in self._faults_to_avoid(finding)}
+
     def _faults_to_avoid(self, finding: Finding) -> set[str]:
         """Return the fault of a finding that trials use least, and those with its effect. Omitting one is enough."""
         weights = {fault.name: weight for fault, weight in STEP_WEIGHTS.items()}

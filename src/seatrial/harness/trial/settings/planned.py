@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from seatrial.harness.drivers.older_build import PROGRAM_OPTION, has_clear_place
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
@@ -24,13 +25,19 @@ def with_plan(trial: Trial, plan: FaultPlan) -> Trial:
     if not plan.episodes():
         duration_us = max(map(latest_end_us, plan.faults), default=0) + AFTER_US
     else:
-        # A fault may end as soon as the event of its `until` has occurred, and the later faults then start early.
         # Rounds and a storm's script may end at any time before their ending, so the last ending does not count.
         last = (plan.without_endings().faults or plan.faults)[-1]
         earlier = plan.faults[: plan.faults.index(last)]
-        saved_us = sum(max(0, fault.duration_us - fault.until.delay_us) for fault in earlier if fault.until)
+        saved_us = sum(map(_most_saved_us, earlier))
         duration_us = max(plan.faults[0].at_us, last.at_us - saved_us) + 1000
     return replace(trial, plan=tuple(map(_without_defaults, plan.to_data())), duration_s=duration_us / 1e6)
+
+
+def _most_saved_us(fault: PlannedFault) -> int:
+    """Return how much sooner than planned a fault may end. The later faults then start early."""
+    if fault.kind == Rounds.name:
+        return fault.duration_us
+    return max(0, fault.duration_us - fault.until.delay_us) if fault.until else 0
 
 
 def _without_defaults(fault: Mapping[str, Any]) -> dict[str, Any]:
