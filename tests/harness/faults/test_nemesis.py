@@ -185,10 +185,7 @@ def test_killing_all_is_only_done_by_name_and_leaves_no_majority() -> None:
         refused, *rest = await run(cluster, planned("kill", target=Target.ALL))
         assert rest == []
         assert refused.type == "skip"
-        assert (
-            refused.reason
-            == "it would make 3 of 3 nodes unavailable, but the budget allows only 1 more; nodes [] are already down"
-        )
+        assert refused.reason == "it would make nodes 1, 2 and 3 unavailable, but the members 1, 2, 3 can spare only 1"
         inject, heal = await run(cluster, planned("kill-all", target=Target.ALL, over_budget=True))
         assert inject.targets == (1, 2, 3)
         assert inject.majority is None

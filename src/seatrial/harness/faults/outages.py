@@ -99,9 +99,8 @@ class Outages:
                     break
                 if len(targets) > budget or self._now_ns() >= deadline_ns:
                     raise Never(
-                        f"it would make {len(targets)} of {len(self._cluster.membership.voters)} nodes unavailable, "
-                        f"but the budget allows only {max(0, left)} more; nodes {sorted(self._lost())} are "
-                        "already down"
+                        f"it would make {node_names(sorted(self._lost().union(targets)))} unavailable, "
+                        f"but the {self._cluster.membership.describe()} can spare only {budget}"
                     )
                 needed = len(targets)
         if fault.takes_out:
