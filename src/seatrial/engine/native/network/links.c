@@ -38,6 +38,6 @@ long set_link(int from, int to, u64 setting, u64 value) {
     if (setting >= LINK_SETTINGS) return -EINVAL;
     links[from][to].settings[setting] = value;
     if (setting == LINK_RATE) links[from][to].busy_until = NOW;
-    next_segment = NOW;
+    review_all_connections();
     return 0;
 }

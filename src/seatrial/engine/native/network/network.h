@@ -129,6 +129,8 @@ int run_tcp_timers(const Socket *socket, TcpTimers *timers, u64 *next);
 
 /* tcp.c */
 extern u64 next_segment;
+void review_connection(struct End *end);
+void review_all_connections(void);
 long open_connection(Socket *client, int fd, Address dialed);
 int tcp_state(const Socket *socket);
 void describe_connection(const Socket *socket, struct tcp_info *info);

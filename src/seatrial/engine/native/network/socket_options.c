@@ -215,7 +215,7 @@ static long set_option(Thread *t, Socket *socket, int fd) {
         socket->timestamps = value ? name : 0;
     }
     store_option(socket, level, name, value);
-    if (socket->end) next_segment = NOW; /* A timeout may have changed. */
+    if (socket->end) review_connection(socket->end);
     return 0;
 }
 

@@ -30,6 +30,7 @@ typedef struct Segment {
 /* One side of a connection, with the segments that it has sent and that are still under way. */
 typedef struct End {
     struct End *other;
+    struct Connection *connection;
     Socket *socket;
     Link *link;      /* The one on which it sends. */
     int fd;          /* -1 once this side has been closed or reset. */
@@ -43,6 +44,7 @@ typedef struct End {
 
 typedef struct Connection {
     struct Connection *next;
+    u64 quiet_until; /* While it is cut, nothing happens to it before this time. Any change resets that to 0. */
     End ends[2];
 } Connection;
 
@@ -78,6 +80,7 @@ static void enqueue(End *end, Kind kind, const char *data, size_t size) {
     if (end->first) end->last->next = segment;
     else end->first = segment;
     end->last = segment;
+    end->connection->quiet_until = 0;
     end->queued += size;
     end->sent_last |= kind != DATA;
     end->sent_reset |= kind == RESET;
@@ -130,6 +133,17 @@ bool is_closing(const Socket *socket) {
     return end && has_hung_up(end) && end->timers.unacknowledged_since != NEVER;
 }
 
+/* Look at a connection again, because its state or one of its timeouts has changed. */
+void review_connection(End *end) {
+    end->connection->quiet_until = 0;
+    next_segment = NOW;
+}
+
+void review_all_connections(void) {
+    for (Connection *each = connections; each; each = each->next) each->quiet_until = 0;
+    next_segment = NOW;
+}
+
 /* The data that is left is read first, or the kernel would give the Unix socket an error of its own. */
 static void close_end(End *end) {
     static char discarded[SEGMENT_BYTES];
@@ -139,7 +153,7 @@ static void close_end(End *end) {
     end->fd = -1;
     end->sent_last = true;
     note_traffic(end->socket->node);
-    next_segment = NOW;
+    review_connection(end);
 }
 
 /* End one side with an error. Only what is already on its way still arrives. */
@@ -162,6 +176,7 @@ static void send_reset(End *end) {
 
 static void reset(Connection *connection, Link *link) {
     link->counters[CONNECTIONS_RESET]++;
+    connection->quiet_until = 0;
     for (int side = 0; side < 2; side++) {
         End *end = &connection->ends[side];
         break_end(end, ECONNRESET);
@@ -216,6 +231,7 @@ long open_connection(Socket *client, int fd, Address dialed) {
     connection_count++;
     for (int side = 0; side < 2; side++) {
         ends[side].socket->end = &ends[side];
+        ends[side].connection = connection;
         ends[side].link = link_between(link_end(ends[side].socket), link_end(ends[side].other->socket));
         ends[side].timers = (TcpTimers){.unacknowledged_since = NEVER, .heard_at = NOW};
         update_reading(&ends[side]);
@@ -363,27 +379,51 @@ static void deliver_from(End *end) {
 }
 
 /* An acknowledgement needs both directions of the link. */
-static void check_timeouts(End *end) {
+static bool is_cut(const End *end) {
+    return end->link->settings[LINK_HELD] || end->other->link->settings[LINK_HELD];
+}
+
+static bool has_nothing_to_deliver(const End *end) {
+    return !end->first || end->link->settings[LINK_HELD];
+}
+
+/* End this side if it has timed out. Otherwise lower `next` to its next check. */
+static void check_timeouts(End *end, u64 *next) {
     TcpTimers *timers = &end->timers;
     if (end->fd < 0) return;
-    bool is_cut = end->link->settings[LINK_HELD] || end->other->link->settings[LINK_HELD];
-    set_path_state(end->socket, timers, is_cut, end->other->fd < 0 && !end->other->first);
-    if (!is_cut && timers->unacknowledged_since != NEVER) {
+    set_path_state(end->socket, timers, is_cut(end), end->other->fd < 0 && !end->other->first);
+    if (!is_cut(end) && timers->unacknowledged_since != NEVER) {
         note_answer(timers);
         timers->unacknowledged_since = end->first ? MAX(end->first->sent_at, end->progressed_at) : NEVER;
     }
-    int error = run_tcp_timers(end->socket, timers, &next_segment);
+    int error = run_tcp_timers(end->socket, timers, next);
     if (error) break_end(end, error);
 }
 
+static void advance(Connection *connection) {
+    End *ends = connection->ends;
+    connection->quiet_until = NEVER;
+    for (int side = 0; side < 2; side++)
+        if (ends[side].first) deliver_from(&ends[side]);
+    u64 next_check = NEVER;
+    for (int side = 0; side < 2; side++) check_timeouts(&ends[side], &next_check);
+    next_segment = MIN(next_segment, next_check);
+    bool is_quiet = is_cut(ends) && has_nothing_to_deliver(&ends[0]) && has_nothing_to_deliver(&ends[1]);
+    connection->quiet_until = is_quiet ? MIN(connection->quiet_until, next_check) : 0;
+}
+
+/* A node that keeps dialing over a cut link leaves thousands of connections behind, so quiet ones are passed over. */
 void deliver_segments(void) {
     next_segment = NEVER;
     for (Connection **link = &connections; *link;) {
         Connection *connection = *link;
+        if (connection->quiet_until > NOW) {
+            next_segment = MIN(next_segment, connection->quiet_until);
+            link = &connection->next;
+            continue;
+        }
+        advance(connection);
         End *ends = connection->ends;
-        for (int side = 0; side < 2; side++)
-            if (ends[side].first) deliver_from(&ends[side]);
-        for (int side = 0; side < 2; side++) check_timeouts(&ends[side]);
         if (ends[0].first || ends[1].first || !ends[0].sent_last || !ends[1].sent_last) {
             link = &connection->next;
             continue;
