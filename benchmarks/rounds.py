@@ -3,9 +3,11 @@
 The trials have consecutive seeds and a search's settings: its faults, its environment, its sizes of a cluster and its
 smallest tunables. They run one at a time. A trial fails if it has any problem. DIRECTORY keeps the runs that are not
 VALID. A named system gets its trials here even if a search would not give it any. Build examples/raft first.
+With --as-in-search, the trials are all kinds of a search's random trials but cohorts: every fourth has other episodes,
+and a fault may hit a node that catches up after rounds.
 Usage: python benchmarks/rounds.py DIRECTORY SYSTEM [--trials 100] [--seed 1] [--option mistake=NAME] [--nodes 5]
        [--distribution failovers] [--env local] [--faults kill] [--system-version VERSION] [--until-failure]
-       [--cpu SECONDS]
+       [--cpu SECONDS] [--as-in-search]
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ import argparse
 import math
 import sys
 from collections import Counter
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -21,16 +24,19 @@ from pathlib import Path
 from seatrial.checkers.counts import CountKind, total
 from seatrial.harness.faults.generators.rounds import Distribution
 from seatrial.harness.search.draw.facts import Facts
-from seatrial.harness.search.draw.rounds import round_space_of
+from seatrial.harness.search.draw.rounds import round_space_of, trial_of_rounds
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.trial.runners.repeat import Job, Repeats, Runner
-from seatrial.harness.trial.settings.round_trials import RoundSpace
+from seatrial.harness.trial.settings.model import Trial
+
+OTHER_EPISODES_PERIOD = 4
 
 
-def space_of(arguments: argparse.Namespace) -> RoundSpace:
+def trials_of(arguments: argparse.Namespace) -> Iterator[Trial]:
     given = {
         "system": arguments.system,
         "version": arguments.system_version,
+        "seed": arguments.seed,
         "nodes": arguments.nodes,
         "environment": arguments.env,
         "faults": tuple(arguments.faults.split(",")) if arguments.faults else (),
@@ -38,15 +44,24 @@ def space_of(arguments: argparse.Namespace) -> RoundSpace:
     }
     space = Space.of({name: value for name, value in given.items() if value})
     # If the system has no status and several writers, no round takes place.
-    return replace(round_space_of(space, Facts()), has_sole_writer=True)
+    of_rounds = replace(round_space_of(space, Facts()), has_sole_writer=True)
+    if obstacle := of_rounds.obstacle():
+        sys.exit(f"{arguments.system} gets no rounds, because {obstacle}")
+    for number in range(arguments.trials):
+        others, place = divmod(number, OTHER_EPISODES_PERIOD)
+        if not arguments.as_in_search:
+            yield of_rounds.trial(number, arguments.seed + number, arguments.distribution)
+        elif place == 0:
+            yield space.trial(arguments.seed + others)
+        else:
+            yield trial_of_rounds(space, Facts(), number - others - 1)
 
 
-def measure(space: RoundSpace, arguments: argparse.Namespace) -> None:
+def measure(arguments: argparse.Namespace) -> None:
     tally: Counter[str] = Counter()
     cpu_s = 0.0
     with closing(Runner(Repeats(runs=1))) as runner:
-        for number in range(arguments.trials):
-            trial = space.trial(number, arguments.seed + number, arguments.distribution)
+        for trial in trials_of(arguments):
             ((_, finished),) = runner.run_all([Job(trial, trial.seed, completes=False)], arguments.directory)
             run = finished.summary
             cpu_s += finished.cpu_s
@@ -81,15 +96,13 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--distribution", type=Distribution, choices=list(Distribution))
     parser.add_argument("--until-failure", action="store_true")
+    parser.add_argument("--as-in-search", action="store_true")
     parser.add_argument("--cpu", type=float, default=math.inf, help="start no trial after this many CPU seconds")
     arguments = parser.parse_args()
     if arguments.trials < 1:
         parser.error("--trials must be at least 1")
-    space = space_of(arguments)
-    if obstacle := space.obstacle():
-        sys.exit(f"{arguments.system} gets no rounds, because {obstacle}")
     arguments.directory.mkdir(parents=True, exist_ok=True)
-    measure(space, arguments)
+    measure(arguments)
 
 
 if __name__ == "__main__":
