@@ -10,6 +10,8 @@ from tests.harness.search.simulated import ran_in, search_in, sound
 from tests.harness.trial.shrinking.pretend import LOST
 
 from seatrial.harness.search.checklist.judging import ItemState
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.passed_items import digest_of_settings
 from seatrial.harness.search.work.purposes import Item
 
 pytestmark = pytest.mark.slow
@@ -99,3 +101,12 @@ def test_an_edit_of_a_module_that_the_client_imports_is_noticed(environment, eng
     assert is_kept("b", "--resume", "a")
     module.write_text("TIMEOUT_S = 20\n")
     assert not is_kept("c", "--resume", "b")
+
+
+def test_another_seed_keeps_the_passes_of_a_system_with_tunables():
+    def digest(**options):
+        system = str(Path(__file__).parents[3] / "examples/raft/raftkv.toml")
+        return digest_of_settings(Space.of({"system": system, "environment": "local", **options}).base)
+
+    (only,) = {digest(seed=seed) for seed in range(6)}
+    assert only != digest(seed=0, options={"batch": "4"})

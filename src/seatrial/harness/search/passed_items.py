@@ -41,7 +41,8 @@ _OF_SESSION: Final = re.compile(
 def digest_of_settings(base: Trial) -> str:
     """Return a digest of everything apart from the files that decides what an item tests, or "" if there is no key."""
     variables = sorted(pair for pair in os.environ.items() if not _OF_SESSION.fullmatch(pair[0]))
-    return _keyed(encode_json([structs.replace(base, seed=0), str(Path.cwd()), variables, _version_of_seatrial()]))
+    without_seed = structs.replace(base, seed=0, tunables=None, duration_s=1)  # The seed has chosen those as well.
+    return _keyed(encode_json([without_seed, str(Path.cwd()), variables, _version_of_seatrial()]))
 
 
 @cache
