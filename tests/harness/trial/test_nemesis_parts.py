@@ -51,7 +51,7 @@ def test_an_outage_waits_for_the_one_before_and_never_takes_a_majority(simulate)
         healed_ns = now_ns()
         assert len(await waiting) == 1 and now_ns() - healed_ns >= CALM_S * 1e9
         outages.healed(1)
-        with pytest.raises(Never, match="2 of 3 nodes"):
+        with pytest.raises(Never, match="nodes 1 and 2 unavailable, but the members 1, 2, 3 can spare only 1"):
             await outages.choose(2, two, two.build(), Rng(3), 10**10)
 
     simulate(scenario)

@@ -69,9 +69,7 @@ def search(
     client: Annotated[str | None, Option(help="Your client: FILE.py:NAME or exec:COMMAND.")] = None,
     consistency: Annotated[str | None, Option(help="The level to check, as in `seatrial run`.")] = None,
     faults: Annotated[str | None, Option(help="Comma-separated faults. Default: all that suit the system.")] = None,
-    env: Annotated[
-        str | None, Option(help="The environment: exact, local or netns. Default: exact if available.")
-    ] = None,
+    env: Annotated[str | None, Option(help="One of exact, local or netns. Default: exact if it is available.")] = None,
     convergence_timeout: Annotated[str | None, Option(help="The wait for replicas, as in `seatrial run`.")] = None,
     seed: Annotated[int | None, Option(help="The seed of the first trial. Default: a new seed.")] = None,
     budget: Budget = None,
