@@ -181,6 +181,19 @@ def test_a_follower_that_answers_without_storing_is_named_unless_it_has_refused(
     assert store.life().breach.text.startswith(f"node {blamed[1]} ")
 
 
+def test_a_later_term_is_a_refusal_even_if_the_leader_has_stepped_down():
+    store = Store(answer=lambda _: b"yes")
+    with store.writing(1):
+        store.store(1)
+        store.report(None, 1, 1)
+        store.report(3, 2, 2)
+        store.send(1, 2, store.record)
+        store.send(2, 1, b"yes")
+    store.elect(3, 3, voter=2)
+    store.read(3, asking=2)
+    assert store.breach() == (Rule.REPLICATE, 1)
+
+
 @pytest.mark.parametrize(("is_resent", "blamed"), [(True, (Rule.SYNC, 2)), (False, (Rule.REPLICATE, 1))])
 def test_an_answer_after_a_refusal_counts_only_if_the_write_was_sent_again(is_resent, blamed):
     store = Store(answer=lambda _: b"yes")
