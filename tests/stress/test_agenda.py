@@ -128,7 +128,7 @@ def test_a_time_limit_that_suffices_for_the_first_round_is_spent_on_it_first():
 
 def test_a_concurrent_test_without_a_hold_is_unknown_and_a_sequential_one_is_not():
     costs_s = {"costly": 40, "cheap": 0.1}
-    assert "before it got a hold" in Simulation(costs_s, time_limit_s=60).reasons()["costly"]
+    assert "before any of its threads was paused" in Simulation(costs_s, time_limit_s=60).reasons()["costly"]
     assert Simulation(costs_s, sequential={"costly"}, time_limit_s=60).result.validity == "VALID"
     assert "no thread could be held" in Simulation(cheap(2), unholdable={"cheap0"}, runs=1).reasons()["cheap0"]
 

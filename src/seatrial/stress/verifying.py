@@ -321,7 +321,7 @@ class Verifier:
             return ""
         if held:
             return f", {held} of them with a hold at the same {'places' if len(holds) > 1 else 'place'}"
-        return f"; the hold {describe_hold(holds[0])} is no longer reached"
+        return f"; a thread had waited {describe_hold(holds[0])}, which is no longer reached"
 
     def _change_of_delay(self, now: Finding) -> str:
         before_ms = self._failure.finding.delay_ms
@@ -352,7 +352,7 @@ def _doubt_about_variables(failure: StoredFailure, changed: Collection[str]) -> 
 
 def _reason_in(result: StressResult) -> str:
     reasons = [case.reason for case in result.cases if case.reason and not result.ended_early]
-    return next(iter(reasons), result.reason or "it failed again, but only when it ran without its neighbours")
+    return next(iter(reasons), result.reason or "it failed again, but only when it ran without the other tests")
 
 
 def _sufficient_budget_s(baseline: Baseline, needed: int, passes: int, wall_s: float) -> float:

@@ -33,16 +33,16 @@ SENTENCES: Final = {
     Cause.NATIVE_RUN_MET_LIMIT: "it failed, and could not be run without the engine: {subjects}",
     Cause.NATIVE_RUN_DID_NOT_REACH_IT: "it failed, but without the engine its program ended before it ran",
     Cause.FAILS_ONLY_UNDER_ENGINE: (
-        f"it passes without the engine, and failed in all {CONTROL_SCHEDULES} schedules without holds"
+        f"it passes without the engine, and failed in all {CONTROL_SCHEDULES} schedules that paused no thread"
     ),
     Cause.WHOLE_TEST_NOT_TRIED: (
         "a subtest failed alone, and was not yet tried inside its whole test; raise --time-limit, or select only it"
     ),
     Cause.NEIGHBOURS_NOT_TRIED: (
-        "it fails alone, and the time ended before it ran with its neighbours; raise --time-limit, or select only it"
+        "it fails alone, and the time ended before it ran with the other tests; raise --time-limit, or select only it"
     ),
-    Cause.NEIGHBOURS_DID_NOT_END: "it fails alone, and with its neighbours its program had not ended after {0}",
-    Cause.NEIGHBOURS_DID_NOT_REACH_IT: "it fails alone, and with its neighbours it is skipped or never reached",
+    Cause.NEIGHBOURS_DID_NOT_END: "it fails alone, and with the other tests its program had not ended after {0}",
+    Cause.NEIGHBOURS_DID_NOT_REACH_IT: "it fails alone, and with the other tests it is skipped or never reached",
     Cause.CANNOT_START: "it cannot start: {subjects}",
     Cause.WRAPPED_BY_NEXTEST: (
         'a wrapper script has run {subjects} without Seatrial; set target-runner = "within-wrapper" in its definition'
@@ -58,9 +58,9 @@ SENTENCES: Final = {
     Cause.OUTPUT_TOO_LONG: "it printed over 16 MiB, and the part that was not kept may report a failure",
     Cause.LINES_NOT_HELD: "its threads could not be held at their lines in {subjects}",
     Cause.CANNOT_BE_HELD: f"it is concurrent, but no thread could be held in {HOLD_ATTEMPTS} schedules",
-    Cause.NO_HOLD: "it is concurrent, and {ended} before it got a hold",
+    Cause.NO_HOLD: "it is concurrent, and {ended} before any of its threads was paused",
     Cause.NO_SCHEDULE: "{ended} before its first schedule did",
-    Cause.NO_SCHEDULE_WITH_NEIGHBOURS: "it fails alone, and {ended} before its first schedule with its neighbours did",
+    Cause.NO_SCHEDULE_WITH_NEIGHBOURS: "it fails alone, and {ended} before its first schedule with the other tests did",
 }
 
 
@@ -89,7 +89,7 @@ def describe_controls(evidence: FailureEvidence, *, ran_alone: bool) -> Iterator
     if evidence.contacts:
         yield f"it tried to reach {listed(evidence.contacts)}, which is outside its own network"
     if evidence.with_neighbours and evidence.with_neighbours.has_failed:
-        yield _describe_native(evidence.with_neighbours, "with its neighbours, in the sandbox")
+        yield _describe_native(evidence.with_neighbours, "with the other tests, in the sandbox")
     elif evidence.without_engine.seen is not Seen.NOT_RUN:
         yield _describe_native(evidence.without_engine, "alone, in the sandbox" if ran_alone else "in the sandbox")
 

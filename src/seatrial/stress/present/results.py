@@ -309,7 +309,7 @@ def _notes_on_starts(programs: Sequence[ProgramTracks]) -> Iterator[str]:
 def _notes_on_subtests(failures: Sequence[tuple[Inquiry, JudgedFailure]]) -> Iterator[str]:
     dismissed = [inquiry for inquiry, judged in failures if judged.evidence.in_whole_test is Seen.PASSED]
     if names := [inquiry.track.case.subtest for inquiry in dismissed if inquiry.suspect.in_whole_test]:
-        yield f"{listed(names)} failed alone, but not with the same holds inside the whole test"
+        yield f"{listed(names)} failed alone, but not when threads waited at the same places inside the whole test"
 
 
 def _notes_on_whole_programs(programs: Sequence[ProgramTracks]) -> Iterator[str]:

@@ -38,7 +38,10 @@ NOTES_MAX: Final = 2
 # On a full screen, the parts of the highest rank are shortened first.
 FIRST_FINDING, CAUSES, FURTHER_FINDINGS, EXTRAS = range(4)
 VERDICT_STYLES: Final = {"VALID": "bold green", "INVALID": "bold red", "UNKNOWN": "bold yellow"}
-OMITTED_PHASES: Final = {Phase.DELAYS: "delays (--slow)", Phase.TOGETHER: "holds with the tests together (--together)"}
+OMITTED_PHASES: Final = {
+    Phase.DELAYS: "delays (--slow)",
+    Phase.TOGETHER: "pausing threads with the tests together (--together)",
+}
 
 
 def format_summary(result: StressResult, *, verbose: bool = False, in_color: bool = False) -> str:
@@ -137,7 +140,7 @@ def _counts(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
     for habit, cases in by_habit.items():
         if cases:
             names, pronoun = _names(result, cases, verbose=verbose), "each" if len(cases) > 1 else "it"
-            yield row("together", f"{names}: {pronoun} {habit}, and so ran with its neighbours", keep=2, rank=CAUSES)
+            yield row("together", f"{names}: {pronoun} {habit}, and so ran with the other tests", keep=2, rank=CAUSES)
     if skipped := sum(case.skipped for case in result.cases):
         yield row("skipped", plural(skipped, "test"))
     if result.left_out:

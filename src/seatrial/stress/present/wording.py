@@ -27,25 +27,25 @@ def describe_subject(finding: Finding, title: str) -> str:
     if finding.subtest not in finding.message:
         title = f"{finding.subtest} in {title}"
     if not finding.is_after_test:
-        return f"{title}, with its neighbours," if finding.with_neighbours else title
+        return f"{title}, with its neighbours (the other tests)," if finding.with_neighbours else title
     return f"the tests of {title} passed, but it" if finding.with_neighbours else f"{title} passed, but its program"
 
 
 def describe_need(finding: Finding) -> str:
     """Say when the test fails."""
     if finding.needs is Need.NOTHING:
-        return "needs no hold: it has failed in every schedule without one"
+        return "needs no hold: it has failed in every schedule that paused no thread"
     if finding.needs is Need.ORDER:
         return "needs no hold: it depends on the order in which threads run, or on random numbers"
     if _has_too_many_holds(finding):
-        return f"fails with {plural(len(finding.holds), 'hold')}; the time ended before they were shrunk"
+        return f"fails when threads wait {len(finding.holds):,} times; the time ended before those were narrowed down"
     pauses = [hold for hold in finding.holds if not hold.is_late_delivery]
     pauses.sort(key=lambda hold: not hold.place.line)  # "In a library, at a.py:3" would read as one place.
     waits = list(dict.fromkeys(map(describe_hold, pauses)))
     more = f" and at {plural(len(waits) - HOLDS_NAMED, 'more place')}" if len(waits) > HOLDS_NAMED else ""
     who = "a thread waits" if len(pauses) == 1 else "threads wait"
     when = "needs a slow machine (--max-delay): it fails when" if finding.needs is Need.DELAY else "fails when"
-    unsure = "" if finding.is_shrunk else "; the time ended before each hold was shown to be necessary"
+    unsure = "" if finding.is_shrunk else "; the time ended before each wait was shown to be necessary"
     causes = [describe_event(hold) for hold in finding.holds if hold.is_late_delivery][:1]
     causes += [f"{who} {_listed(waits[:HOLDS_NAMED])}{more} while the others go on"] if pauses else []
     return f"{when} {' and '.join(causes)}{unsure}"
