@@ -19,6 +19,10 @@ def fault_label(kind: str) -> str:
     return FAULT_GROUPS.get(kind, kind)
 
 
+def fault_description(kind: str, stored: str) -> str:
+    return FAULT_GROUPS.get(kind, stored)
+
+
 def count_label(kind: str) -> str:
     return COUNT_KINDS.get(kind, kind.replace("-", " "))
 

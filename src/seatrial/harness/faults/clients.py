@@ -28,7 +28,7 @@ class CutClients(Cut):
     targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
-        return f"cut clients off from {node_names(targets)} ({self.mode})", self._cut(cluster, _links(targets))
+        return f"cut clients off from {node_names(targets)} ({self._effect})", self._cut(cluster, _links(targets))
 
 
 class SlowClients(Latency):

@@ -83,6 +83,11 @@ class Cut(_Resuming):
         mode = rng.choice(("reset", "hold"))
         return {**cls.draw(rng), "mode": mode, "resume_ms": storm_delay_ms(STORM_RESUME, failover_ms, rng)}
 
+    @property
+    def _effect(self) -> str:
+        """The mode in plain words, for the fault's description."""
+        return "traffic held back" if self.mode == "hold" else "connections reset"
+
     def _cut(self, cluster: Cluster, links: Sequence[Link]) -> LinkContext:
         """Return a context manager that cuts the links while it is entered."""
         if self.mode == "hold" and self.resume_ms:  # After the cut, the held traffic is delivered gradually.
@@ -110,10 +115,10 @@ class Partition(Cut):
         if peers:  # The targets are cut off from these nodes only.
             involved_nodes = dict.fromkeys((*targets, *peers))
             links = with_peers(permutations(involved_nodes, 2), targets, peers)
-            description = f"partition {node_names(targets)} from {self.peer or node_names(peers)} ({self.mode})"
+            description = f"partition {node_names(targets)} from {self.peer or node_names(peers)} ({self._effect})"
             return description, self._cut(cluster, links)
         rest = node_names(cluster.others(*targets))
-        description = f"partition {node_names(targets)} from {rest} ({self.mode})"
+        description = f"partition {node_names(targets)} from {rest} ({self._effect})"
         return description, self._cut(cluster, cluster.links_between(targets))
 
 
@@ -125,7 +130,7 @@ class Isolate(Cut):
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
         links = cluster.links_between(*([node] for node in targets))
-        return f"isolate {node_names(targets)} ({self.mode})", self._cut(cluster, links)
+        return f"isolate {node_names(targets)} ({self._effect})", self._cut(cluster, links)
 
 
 class OneWayCut(Cut):
@@ -154,7 +159,7 @@ class OneWayCut(Cut):
         end = 0 if self.direction == "out" else 1
         links = [link for link in cluster.links_between(*([node] for node in targets)) if link[end] in targets]
         what = "the traffic from" if self.direction == "out" else "the traffic to"
-        description = f"cut {what} {_describe_nodes(targets, self.peers)} ({self.mode})"
+        description = f"cut {what} {_describe_nodes(targets, self.peers)} ({self._effect})"
         return description, self._cut(cluster, with_peers(links, targets, self.peers))
 
 
@@ -342,7 +347,7 @@ class Bridge(Cut):
         bridge = rng.choice([node for node in cluster.others(*targets) if cluster.is_meant_to_run(node)])
         far = node_names(cluster.others(bridge, *targets))
         links = [link for link in cluster.links_between(targets) if bridge not in link]
-        description = f"split {node_names(targets)} from {far}; node {bridge} reaches both ({self.mode})"
+        description = f"split {node_names(targets)} from {far}; node {bridge} reaches both ({self._effect})"
         return description, self._cut(cluster, links)
 
 
@@ -356,7 +361,7 @@ class MajoritiesRing(Cut):
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
         ring = list(cluster.nodes if len(cluster.nodes) >= self.nodes_min else cluster.all_nodes)
         rng.shuffle(ring)
-        description = f"ring of majorities {' - '.join(map(str, ring))} ({self.mode})"
+        description = f"ring of majorities {' - '.join(map(str, ring))} ({self._effect})"
         return description, self._cut(cluster, links_across_ring(ring))
 
 

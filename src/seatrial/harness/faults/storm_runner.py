@@ -534,7 +534,7 @@ class StormRunner:
         if not strike.fault.takes_out:
             return
         for node in strike.nodes:
-            self._on_cue(Cue(CueKind.RECOVERY, node, f"was back after a {strike.fault.name}"))
+            self._on_cue(Cue(CueKind.RECOVERY, node, f"was back from the fault {strike.fault.name}"))
 
 
 def reason_to_spare_majority(kinds: Sequence[str], cluster: Cluster) -> str:

@@ -148,7 +148,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         if self.writes:
             return f"acknowledged write number {self.writes}"
         if self.site:
-            return f"hold at a site ({self.site})"
+            return f"call of the kind '{self.site}' at which to pause a thread"
         if self.syscall:
             return f"{'file operation' if self.syscall == 'any' else self.syscall}{number} on {self.files or '*'}"
         return f"log line{number} that matches {self.log!r}" if self.log else f"leader change{number}"

@@ -9,6 +9,7 @@ from seatrial.env import RealClock
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.workloads.recorder import Recorder
+from seatrial.history import FaultEvent
 
 
 @in_virtual_time
@@ -27,3 +28,11 @@ async def test_a_later_observation_keeps_an_outage():
     collected.note_outage("no write")
     collected.note_probes(Claims(bypasses=["node 1 connects directly"]))
     assert (collected.outage, collected.observed.bypasses) == ("no write", ["node 1 connects directly"])
+
+
+@in_virtual_time
+async def test_the_progress_line_gets_a_group_of_faults_in_plain_words():
+    collected = Collected(recorder=Recorder(RealClock()))
+    for number, (kind, text) in enumerate([("storm", "storm"), ("rounds", "rounds"), ("kill", "kill node 1")]):
+        collected.note_fault(FaultEvent(time_ns=0, type="inject", id=number, fault=kind, description=text))
+    assert list(collected.active.values()) == ["overlapping faults", "fault-and-write steps", "kill node 1"]

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from seatrial.harness.output.report.charts import bin_width_ns, percentiles
 from seatrial.harness.output.report.timeline import FAMILY
 from seatrial.history import FaultEvent, OpType, StatusSample
+from seatrial.text.plain_words import fault_description
 
 EVENTS_SHOWN = 50
 MESSAGES_NS = 1_000_000_000  # the window of messages that is drawn
@@ -66,7 +67,7 @@ def faults_at(events: Sequence[FaultEvent], at_ns: int, nodes: Collection[int]) 
         if (healed := ends.get(began.id)) is None or healed.time_ns > at_ns:
             evidence = (healed.evidence if healed is not None else None) or {}
             links = [[int(node) for node in link.split("->")] for link in evidence.get("links", {})]
-            fault = {"fault": began.fault, "description": began.description, "targets": list(began.targets)}
+            fault = {"fault": began.fault, "description": _described(began), "targets": list(began.targets)}
             active.append(fault | on_links(began.fault, began.targets, nodes, links))
     return active
 
@@ -90,15 +91,19 @@ def events_at(events: Sequence[FaultEvent], at_ns: int) -> list[dict[str, Any]]:
     """Return the last EVENTS_SHOWN fault events that happened at or before `at_ns`."""
     until = bisect_right(events, at_ns, key=lambda event: event.time_ns)
     return [
-        {"time_ns": event.time_ns, "type": event.type, "description": event.description}
+        {"time_ns": event.time_ns, "type": event.type, "description": _described(event)}
         for event in events[:until][-EVENTS_SHOWN:]
     ]
+
+
+def _described(event: FaultEvent) -> str:
+    return fault_description(event.fault, event.description)
 
 
 def shades(events: Sequence[FaultEvent], begin_ns: int, end_ns: int) -> list[tuple[int, int, str]]:
     """Return the periods within this range in which faults were active."""
     ends = {event.id: event.time_ns for event in events if event.type == "heal"}
-    found = [(e.time_ns, ends.get(e.id, end_ns), e.description) for e in events if e.type == "inject"]
+    found = [(e.time_ns, ends.get(e.id, end_ns), _described(e)) for e in events if e.type == "inject"]
     return [(max(a, begin_ns), min(b, end_ns), what) for a, b, what in found if a < end_ns and b > begin_ns]
 
 

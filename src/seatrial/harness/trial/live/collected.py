@@ -25,6 +25,7 @@ from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent, Standstill, StatusSample
 from seatrial.inputs.plugins import BadExtension
+from seatrial.text.plain_words import fault_description
 
 if TYPE_CHECKING:
     from seatrial.harness.trial.live.crash_watch import CrashWatch
@@ -52,7 +53,7 @@ class Collected:
     in_files: bool = False  # the history and the statuses must be read from the run directory
     faults_ns: int = 0  # when the fault phase ended
     holds_s: float = 0  # for how long threads may still be held once writes stall, which no timeout counts
-    active: dict[int, str] = field(default_factory=dict)  # the currently active faults
+    active: dict[int, str] = field(default_factory=dict)  # the currently active faults, in words
     stop_faults: asyncio.Event = field(default_factory=asyncio.Event)  # Setting it ends the fault phase.
     ends_at_harm: bool = False  # whether the run ends as soon as its record proves harm
     has_violation: bool = False
@@ -241,7 +242,7 @@ class Collected:
         self.faults.append(event)
         self.activity.on_fault(event)
         if event.type == "inject":
-            self.active[event.id] = event.description
+            self.active[event.id] = fault_description(event.fault, event.description)
             self.recovery.first_fault_ns = self.recovery.first_fault_ns or event.time_ns
             return
         self.active.pop(event.id, None)
