@@ -22,6 +22,10 @@ from seatrial.history import FaultEvent, MalformedRecord, Op, OpType, to_json
 Synthetic = Callable[..., Any]
 InBrowser = Callable[[Path], str]
 VOID = frozenset({"meta", "line", "rect", "path", "circle", "br"})
+STALL = {
+    "problems": [{"signature": {"anomaly": "majority-stalls"}, "message": "no write was acknowledged"}],
+    "stories": [{"signature": {"anomaly": "majority-stalls"}, "stalled_nodes": ["node 1: follower in term 2"]}],
+}
 
 
 class Page(HTMLParser):
@@ -260,22 +264,27 @@ def test_a_run_of_100_000_operations_renders_to_under_3_mb(synthetic: Synthetic)
 
 
 @pytest.fixture(scope="module")
-def in_browser() -> Iterator[InBrowser]:
-    """Yield a function that returns a page's document after its scripts have run. They must log nothing."""
-    with open_page("about:blank") as browser:
-        browser.set_viewport_size({"width": 780, "height": 580})
-        logged: list[object] = []
-        browser.on("console", lambda message: logged.append(message))
-        browser.on("pageerror", lambda error: logged.append(error))
+def browser() -> Iterator[Any]:
+    with open_page("about:blank") as opened:
+        yield opened
 
-        def load(page: Path) -> str:
-            logged.clear()
-            browser.goto(page.as_uri())
-            document = browser.content()
-            assert not logged
-            return document
 
-        yield load
+@pytest.fixture
+def in_browser(browser: Any) -> InBrowser:
+    """Return a function that returns a page's document after its scripts have run. They must log nothing."""
+    browser.set_viewport_size({"width": 780, "height": 580})
+    logged: list[object] = []
+    browser.on("console", lambda message: logged.append(message))
+    browser.on("pageerror", lambda error: logged.append(error))
+
+    def load(page: Path) -> str:
+        logged.clear()
+        browser.goto(page.as_uri())
+        document = browser.content()
+        assert not logged
+        return document
+
+    return load
 
 
 @pytest.mark.slow
@@ -375,6 +384,20 @@ CLIPPED_LABELS = """<script>
 
 @pytest.mark.slow
 @pytest.mark.external
+def test_a_narrow_page_has_whole_labels_and_does_not_scroll_sideways(synthetic: Synthetic, browser: Any) -> None:
+    run = synthetic(seconds=20.0, rate=5.0).write("INVALID")
+    page = render(run, json.loads(run.verdict.read_text()) | STALL)
+    label = '<div class="row indexes"><span class="name"><small>index 1,220 to 1,233</small></span></div>'
+    page.write_text(page.read_text().replace('<div class="row title">', f'{label}<div class="row title">'))
+    clipped = "names => names.filter(name => name.scrollWidth > name.clientWidth).map(name => name.textContent)"
+    browser.set_viewport_size({"width": 400, "height": 800})
+    browser.goto(page.as_uri())
+    assert browser.eval_on_selector_all(".timeline .name", clipped) == []
+    assert browser.evaluate("document.documentElement.scrollWidth") == 400
+
+
+@pytest.mark.slow
+@pytest.mark.external
 def test_no_label_of_the_timeline_is_clipped_at_any_zoom(synthetic: Synthetic, in_browser: InBrowser) -> None:
     page = render(synthetic(seconds=60.0, rate=5.0).write("VALID"))
     page.write_text(page.read_text().replace("</body>", CLIPPED_LABELS))
@@ -389,8 +412,16 @@ def test_a_page_and_a_summary_use_plain_words_for_our_own(synthetic: Synthetic, 
     counts = [{"kind": name, "subject": "", "count": 2} for name in ("cues", "rounds", "twins-compared")]
     changes = {"faults": {"injected": {kind: 1}, "bit": {kind: 1}}, "established": counts}
     verdict = json.loads(run.verdict.read_text()) | changes
+    verdict["checkers"][0]["stats"] = {"recoveries": [{"id": 99, "fault": kind}]}
     run.verdict.write_text(json.dumps(verdict))
     summary = " ".join(part.text for part in synopsis(RunSummary.of(verdict), verbose=True))
     for text in Page(render(run)).text, summary:
         assert words in " ".join(text.split())
         assert not re.findall(r"\b(?:storm|cue|episode|round|cohort|ending|relapse|twin)s?\b", text)
+
+
+def test_the_page_of_a_stall_says_what_failed_before_the_state_of_each_node(synthetic: Synthetic) -> None:
+    run = synthetic(seconds=4.0, rate=10.0).write("INVALID")
+    verdict = json.loads(run.verdict.read_text()) | STALL
+    header = render(run, verdict).read_text().partition("</header>")[0]
+    assert header.index("anomalies were found") < header.index("<li>node 1: follower in term 2</li>")

@@ -285,7 +285,6 @@ def _reasons(summary: RunSummary) -> list[tuple[str, str]]:
         reasons.append(("Why" if is_about_first else f"Why ({explanation.anomaly})", explanation.sentence))
     if story and story.complaint:
         reasons.append(("Logged", story.complaint.describe()))
-    reasons += [("Stall", text) for text in summary.stalled_nodes]
     outages = [problem for problem in summary.problems if problem.signature.anomaly == NO_RECOVERY]
     reasons += [("Stuck", threads) for outage in outages if outage.signature.place for threads in outage.threads[:1]]
     if summary.validity == "UNKNOWN":
