@@ -15,7 +15,6 @@ from seatrial.harness.faults.catalogue import RELAPSE
 from seatrial.harness.faults.episodes import Scope, episodes_of, plan_of
 from seatrial.harness.faults.generators.member_changes import growth_in, without_changes
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
-from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.search.draw.facts import Facts
@@ -88,6 +87,6 @@ def _with_relapse(trial: Trial, space: Space, avoided: Collection[str]) -> Trial
     episodes = episodes_of(FaultPlan.from_data(trial.plan))
     if any(map(growth_in, episodes)) or not rng.chance(RELAPSE_SHARE):
         return trial
-    choices = [one for one in without_changes(space.choices_for(trial.nodes)) if by_name(one.kind).name not in avoided]
+    choices = without_changes(space.choices_for(trial.nodes, avoided))
     relapse = RELAPSE.draw(Scope(choices, setting_of(trial, space.driver)), rng)
     return with_plan(trial, plan_of([*episodes, relapse])) if relapse else trial

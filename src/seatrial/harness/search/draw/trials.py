@@ -182,9 +182,8 @@ class Space:
         number = (seed - self.base.seed) % SEQUENCE
         settings = self._sequence[number]
         trial = self._trial_without_plan(seed, settings, facts, rng)
-        possible = self.choices_for(trial.nodes)
-        not_avoided = [choice for choice in possible if by_name(choice.kind).name not in avoided]
-        scope = Scope(not_avoided or possible, setting_of(trial, self.driver))
+        choices = self.choices_for(trial.nodes, avoided) or self.choices_for(trial.nodes)
+        scope = Scope(choices, setting_of(trial, self.driver))
         # A search is VALID only if each fault that the user has named took effect, even if it has only one trial.
         needs_every_fault = "faults" in self.fixed
         turn = self._turn_of(number, is_brief=self.is_brief(number, facts))
@@ -247,8 +246,8 @@ class Space:
         texts = [str(option_text(value)) for value in values if value is not None]
         return [] if tunable in self.base.options else texts
 
-    def choices_for(self, nodes: int) -> list[Choice]:
-        choices = [choice for choice in self.choices if choice != UPGRADE]
+    def choices_for(self, nodes: int, avoided: Collection[str] = ()) -> list[Choice]:
+        choices = [choice for choice in self.choices if choice != UPGRADE and by_name(choice.kind).name not in avoided]
         if nodes == 1:
             choices = [choice for choice in choices if choice.target not in FOLLOWERS]
         return [choice for choice in choices if by_name(choice.kind).nodes_min <= nodes]

@@ -19,11 +19,8 @@ PART: Final = re.compile(rb"\d+|.", re.DOTALL)  # A number in a text is one part
 def is_refusal(answer: Event, timeline: Timeline) -> bool:
     """Return whether the node was in a later term than the leader, or did not answer as it did when it stored data."""
     own = timeline.status_before(answer.node, answer.time_ns)
-    # The leader may have stepped down since it sent its message.
-    terms_led = [
-        one.term or 0 for one in timeline.elections if one.node == answer.peer and one.since_ns < answer.time_ns
-    ]
-    if own and terms_led and (own.term or 0) > terms_led[-1]:
+    election = timeline.latest_election(answer.peer, answer.time_ns)
+    if own and election and (own.term or 0) > (election.term or 0):
         return True
     acknowledgements = _earlier_acknowledgements(answer, timeline)
     return len(acknowledgements) >= SAMPLES_MIN and not _resembles(answer, acknowledgements)

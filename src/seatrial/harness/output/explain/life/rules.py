@@ -196,10 +196,9 @@ def _hasty_answers(value: Value) -> dict[int, Event]:
 def _acknowledged_by_outdated_leader(value: Value) -> Iterator[Observation]:
     """Look for another leader that was elected without the write before its acknowledgement."""
     leader, timeline = value.leader, value.timeline
-    own = [one for one in timeline.elections if one.node == leader.node and one.since_ns < leader.end_ns]
-    if not own or own[-1].term is None or not value.copies:
+    tenure = timeline.latest_election(leader.node, leader.end_ns)
+    if not tenure or (term := tenure.term) is None or not value.copies:
         return
-    tenure, term = own[-1], own[-1].term
     if rival := rival_of(tenure, timeline):
         yield second_leader(tenure, rival, value.nodes, timeline)
     stored_ns = min(copy.written.time_ns for copy in value.copies)

@@ -70,6 +70,10 @@ class Timeline:
     def status_after(self, node: int, time_ns: float) -> StatusSample | None:
         return next(iter(self.statuses(node, time_ns)), None)
 
+    def latest_election(self, node: int, time_ns: float) -> Election | None:
+        """Return the latest election that the node may have won by then, even if it has since stepped down."""
+        return next((one for one in reversed(self.elections) if one.node == node and one.since_ns < time_ns), None)
+
     def is_starting(self, node: int, time_ns: int) -> bool:
         """Return whether the node has restarted, and has received nothing since."""
         starts = self.events(node, Kind.START, end_ns=time_ns)
