@@ -19,17 +19,19 @@ BEFORE = {"target": "all", "at_us": 0, "duration_us": 10**7 - 1000}
 ROUNDS = {"rounds": [{"shape": "split", "stranded": 2}]} | RESET
 SCRIPT = [{"on": "clock", "wait_ms": [500, 500], "kind": "isolate", "aim": "leader", "duration_ms": 3000}]
 STORM = {"script": [step | {"settings": RESET} for step in SCRIPT], "load": 0.1}
-TRANSFER = {"kind": "transfer-leadership", "target": "all", "at_us": 1000, "duration_us": 1}
+TRANSFER = {"kind": "transfer-leadership", "target": "all", "at_us": 10**7 + 1000, "duration_us": 1}
 ABSENCE = {"kind": "isolate", "target": "follower", "settings": RESET, "until": {"writes": 70, "delay_us": 400_000}}
 FULL_DISK = {"kind": "disk-full", "target": "same", "at_us": 10**7, "duration_us": 500_000, "over_budget": True}
+CUT = {"kind": "isolate", "target": "leader", "at_us": 0, "duration_us": 1000, "flood": 2, "settings": RESET}
 PLANS = {
-    "rounds": ("prevote-keeps-term", "majority-stalls", [BEFORE | {"kind": "rounds", "settings": ROUNDS}, AT_A_VOTE]),
+    "election": ("prevote-keeps-term", "majority-stalls", [CUT, AT_A_VOTE | {"at_us": 2000}]),
     "storm": ("prevote-keeps-term", "majority-stalls", [BEFORE | {"kind": "storm", "settings": STORM}, AT_A_VOTE]),
-    "transfer": (
+    "transfer-after-rounds": (
         "reads-during-transfer",
         "majority-stalls",
         [
-            ENDING | {"kind": "isolate", "target": "follower", "at_us": 0, "settings": RESET},
+            BEFORE | {"kind": "rounds", "settings": ROUNDS},
+            ENDING | {"kind": "isolate", "target": "follower", "settings": RESET},
             TRANSFER | {"settings": {"to_stopped": True}},
         ],
     ),

@@ -465,10 +465,9 @@ class _Nemesis:
             return
         runner = RoundRunner(rounds, self._cluster, clients, self._begin_in_round, self._now_ns, objection)
         injection = self._begin_enclosing(turn, is_handwritten=not turn.planned.purpose)
-        if ending := self._ending_after(turn):
-            runner.end_with(partial(self._await_ending, turn), is_early=ending.planned.when is not None)
+        await_ending = partial(self._await_ending, turn) if self._ending_after(turn) else None
         try:
-            await self._unless_stopped(partial(runner.run, turn.planned.duration_us / 1e6))
+            await self._unless_stopped(partial(runner.run, turn.planned.duration_us / 1e6, await_ending))
         finally:
             injection.bit = any(one.outcome is RoundOutcome.TOOK_PLACE for one in decisive_among(runner.played))
             self._healed(turn, injection, None, played=msgspec.to_builtins(runner.played))

@@ -118,18 +118,15 @@ class RoundRunner:
         self._cuts: list[ActiveFault] = []
         self._removals: dict[int, ActiveFault] = {}  # by node
         self._killed: tuple[int, ActiveFault] | None = None
-        self._await_ending: AwaitEnding | None = None
-        self._ends_early = False
 
-    def end_with(self, await_ending: AwaitEnding, *, is_early: bool) -> None:
-        """Replace the last heal by an ending. If it `is_early`, it begins before the last round has its leader."""
-        self._await_ending, self._ends_early = await_ending, is_early
+    async def run(self, duration_s: float, await_ending: AwaitEnding | None = None) -> None:
+        """Play the rounds that can begin within this time. However it ends, all their faults are then undone.
 
-    async def run(self, duration_s: float) -> None:
-        """Play the rounds that can begin within this time. However it ends, all their faults are then undone."""
+        An ending replaces the last heal.
+        """
         try:
             await self._clients.silence()
-            await self._play_all(self._now_ns() + int(duration_s * 1e9))
+            await self._play_all(self._now_ns() + int(duration_s * 1e9), await_ending)
         finally:
             await run_shielded(self._finish())
 
@@ -139,7 +136,7 @@ class RoundRunner:
         finally:
             await self._clients.close()
 
-    async def _play_all(self, deadline_ns: int) -> None:
+    async def _play_all(self, deadline_ns: int, await_ending: AwaitEnding | None) -> None:
         await self._await_leader(FIRST_LEADER)
         await self._pause(PAUSE)
         leaderless = 0
@@ -148,14 +145,14 @@ class RoundRunner:
                 break
             self._number += 1
             if not await self._play(planned, record):
-                if self._await_ending is not None:
-                    await self._await_ending("the replicas had not converged")
+                if await_ending is not None:
+                    await await_ending("the replicas had not converged")
                 return
             leaderless = 0 if record.served else leaderless + 1
             if leaderless == self._rounds.leaderless_max:
                 break
-        if self._await_ending is not None:
-            await self._await_ending("")
+        if await_ending is not None:
+            await await_ending("")
             return
         await _end(self._begun)
         await self._clients.settle()
@@ -178,9 +175,6 @@ class RoundRunner:
         await self._strand(planned.stranded, statuses)
         if planned.shape is Shape.HEALED and self._killed is None and not await self._clients.settle():
             return False
-        if self._ends_early and record is self.played[-1]:
-            record.outcome = RoundOutcome.FAULT_MISSING if record.obstacle else RoundOutcome.TOOK_PLACE
-            return True
         outcome = RoundOutcome.NO_LEADER
         killed_before = self._killed
         if planned.changing_fault is not None:

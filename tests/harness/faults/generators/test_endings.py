@@ -26,17 +26,27 @@ def endings_among(episodes):
 def test_about_half_of_the_episodes_end_with_a_minority_that_stays_until_a_stall_is_proven():
     episodes = drawn()
     endings = endings_among(episodes)
-    assert len(episodes) == 100 and 35 < len(endings) < 65
+    assert 35 < len(endings) < 65
     assert {fault.kind for fault in endings} == {"kill", "pause", "isolate"}
     assert {fault.target for fault in endings} == {Target.LEADER, Target.FOLLOWER, Target.TRIGGER}
     for fault in endings:
-        assert fault.at_us > end_us(KILL.faults) and fault.duration_us > SETTING.majority_wait_us
-        assert fault.until.patient and fault.until.elsewhere
+        assert fault.when or fault.at_us > end_us(KILL.faults)
+        assert fault.duration_us > SETTING.majority_wait_us and fault.until.patient and fault.until.elsewhere
+
+
+@pytest.mark.parametrize("kind", ["kill", "wipe"])
+def test_an_ending_during_an_election_is_an_episode_that_begins_by_cutting_the_leader_off(kind):
+    episodes = drawn(episode=Episode(faults=[replace(KILL.faults[0], kind=kind)]))
+    elections = [episode.faults for episode in episodes if episode.faults[-1].when]
+    assert elections
+    for cut, absence in elections:
+        assert (cut.kind, cut.target) == ("isolate", Target.LEADER) and cut.flood
+        assert absence.ending and absence.overlap_us == SETTING.failover_us
 
 
 def test_a_stored_plan_keeps_its_endings_and_their_load():
-    plan = plan_of(drawn())
-    assert FaultPlan.from_data(plan.to_data()) == plan and len(episodes_of(plan)) == 100
+    plan = plan_of(episodes := drawn())
+    assert FaultPlan.from_data(plan.to_data()) == plan and len(episodes_of(plan)) == len(episodes)
     assert all((fault.load is Load.SERVED) == fault.ending for fault in plan.faults)
     assert not any(fault.ending or fault.settings.get("to_stopped") for fault in plan.without_endings().faults)
 
@@ -64,7 +74,7 @@ def test_there_is_none_if_no_majority_has_to_serve_or_no_write_may_follow(limits
     [
         {"survives_on_all_nodes": ("kill",)},
         {"is_leaderless": True},
-        {"episode": Episode(faults=[replace(KILL.faults[0], kind="wipe")])},
+        {"episode": Episode(faults=[replace(KILL.faults[0], kind="wipe")]), "tells_leader": False},
     ],
 )
 def test_it_follows_a_full_heal_if_the_recovery_may_need_the_absent_nodes(limits):
@@ -75,7 +85,8 @@ def test_it_follows_a_full_heal_if_the_recovery_may_need_the_absent_nodes(limits
 @pytest.mark.parametrize(("crash_us", "follows_heal"), [(600_000, True), (100_000, False)])
 def test_it_follows_a_full_heal_if_no_node_runs_at_the_end_of_the_episode(crash_us, follows_heal):
     crash = replace(KILL.faults[0], target=Target.ALL, duration_us=crash_us)
-    ended = [episode for episode in drawn(episode=Episode(faults=[crash, *KILL.faults])) if endings_among([episode])]
+    episodes = drawn(episode=Episode(faults=[crash, *KILL.faults]), tells_leader=False)
+    ended = [episode for episode in episodes if endings_among([episode])]
     assert {episode.faults[0].ending for episode in ended} == {follows_heal}
 
 
