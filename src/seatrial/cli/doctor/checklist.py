@@ -27,7 +27,6 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 
 WAIT_S: Final = 1.0
-PROBABLE_BUG: Final = "probably a bug: `seatrial search` explains it, and keeps it as a finding"
 UNLESS_VOLATILE: Final = (
     "only if the system is not meant to survive that crash, omit it from survives_on_all_nodes, "
     "which --option can also set"
@@ -111,9 +110,12 @@ def probed_facts(space: Space) -> Facts:
     return facts
 
 
-def advice_on(failed: ShownItem, *, is_editable: bool) -> str:
+def advice_on(failed: ShownItem, *, is_editable: bool, is_exact: bool) -> str:
     may_be_volatile = is_editable and failed.name in (ItemName.RESTART, ItemName.POWER_FAILURE)
-    return "\n".join([PROBABLE_BUG, *([UNLESS_VOLATILE] if may_be_volatile else []), f"replay: {failed.replay}"])
+    bug = f"probably a bug: a search with `--item {failed.name}` explains it, and keeps it as a finding"
+    if not is_exact:
+        bug += "; the trial ran in real time, so its replay may pass"
+    return "\n".join([bug, *([UNLESS_VOLATILE] if may_be_volatile else []), f"replay: {failed.replay}"])
 
 
 def _with_certain_restart(trial: Trial) -> Trial:

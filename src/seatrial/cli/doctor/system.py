@@ -217,7 +217,7 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
             unfinished[:] = [name for name in unfinished if name != item.name]
             report.add("check", "\n".join(item_lines(item, margin=LABEL_WIDTH)))
             if item.state is ItemState.FAILED:
-                report.add("bug", advice_on(item, is_editable=report.is_editable))
+                report.add("bug", advice_on(item, is_editable=report.is_editable, is_exact=trial.runs_in.has_engine))
             if facts.failover_s and (space.driver.failover_time is None or facts.slower_failover_s):
                 report.suggest(f"failover_time = {math.ceil(facts.failover_s)}")
     except KeyboardInterrupt:

@@ -63,7 +63,7 @@ class Outages:
     ) -> tuple[int, ...]:
         """Choose targets so that at most a minority is unavailable, waiting if necessary. Raises NoTarget."""
         if planned.target is Target.SAME and not self.previous:
-            raise Never("the target `same` requires an earlier fault")
+            raise Never("it was meant for the node of an earlier fault, and none had been injected")
         choose = partial(
             choose_nodes, self._without_removed(planned, fault), self._cluster, rng, previous=self.previous
         )

@@ -87,8 +87,7 @@ class DescribedGrpcClient(DescribedClient):
         errors = {path.partition(".")[0] for path in self._errors_in(reply)}
         others = {name: value for name, value in reply.fields.items() if name not in errors}
         if errors and self._fits(self.missing, replace(reply, fields=others)):
-            advice = "if that error means that the key is missing, describe it in `missing`"
-            raise PlainError(f"{self._describe(reply)} reports an error; {advice}")
+            raise PlainError(f"{self._describe(reply)} has an error that `missing` does not describe")
 
     def _error_fields(self, answer: object) -> list[str]:
         """By default, a redirect is an error too. A reply with a status may name the leader although it has served."""

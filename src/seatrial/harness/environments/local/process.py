@@ -33,7 +33,7 @@ LOG_TAIL_BYTES = 2000
 FATAL_ERROR_BYTES = 1 << 14  # A process logs at most this much between a fatal error and its exit.
 STACK_TRACES_BYTES = 1 << 18
 GO_PANIC = re.compile(rb"^(?:panic|fatal error): .*\n(?:.*\n){0,40}?goroutine \d", re.MULTILINE)
-CLOSE_TIMEOUT_S = 5.0
+CLOSE_TIMEOUT_S = 25.0  # Even a killed process needs CPU time to exit, which a busy host is slow to give it.
 
 
 def die_with_parent(parent: int, namespace: Sequence[int] = ()) -> Callable[[], None]:

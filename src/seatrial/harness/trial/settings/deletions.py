@@ -51,5 +51,5 @@ def _obstacle(workload: KvWorkload, trial: Trial, driver: Driver) -> str:
     if workload.needs_quiet and not driver.supports_deletion:
         return f"with --consistency {workload.consistency}, the system must declare supports_deletion = true"
     if trial.deletions == "never":
-        return "a DELETE request or the client's `delete` did not work on a separate cluster"
+        return "the trial has none, as in `doctor`, or after a deletion has failed on a separate cluster"
     return ""
