@@ -320,7 +320,7 @@ class Verifier:
         if not holds:
             return ""
         if held:
-            return f", {held} of them with a hold at the same {'places' if len(holds) > 1 else 'place'}"
+            return f", {held} of them with a thread paused at the same {'places' if len(holds) > 1 else 'place'}"
         return f"; a thread had waited {describe_hold(holds[0])}, which is no longer reached"
 
     def _change_of_delay(self, now: Finding) -> str:
