@@ -17,7 +17,7 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.faults.episodes import Scope, plan_of
-from seatrial.harness.faults.generators.endings import with_endings
+from seatrial.harness.faults.generators.endings import ENDING_PURPOSE, with_endings
 from seatrial.harness.faults.generators.rounds import THRESHOLD_MAX, Distribution, draw_rounds, possible_distributions
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.faults.rounds import Rounds
@@ -127,7 +127,8 @@ class RoundSpace:
 
 def similar_rounds(trial: Trial, kinds: Collection[str]) -> Callable[[int], Trial] | None:
     """If a trial consists of rounds, return a function that draws others by number, with its faults and settings."""
-    if {fault.kind for fault in FaultPlan.from_data(trial.plan).without_endings().faults} != {Rounds.name}:
+    faults = FaultPlan.from_data(trial.plan).without_endings().faults
+    if {fault.kind for fault in faults if fault.purpose != ENDING_PURPOSE} != {Rounds.name}:
         return None
     driver = systems.by_name(trial.system, trial.version, trial.options)
     base = replace(trial, faults=tuple(kinds), plan=())
