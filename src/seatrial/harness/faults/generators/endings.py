@@ -33,7 +33,7 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import Trigger
 
-ENDING_PURPOSE: Final = "minority"
+PURPOSE: Final = "minority"
 SHARE: Final = 0.5  # of the episodes
 WRITES: Final = 3
 MID_ELECTION_CHANCE: Final = 0.4  # Terms, votes and logs disagree most during an election.
@@ -58,12 +58,12 @@ def with_endings(episodes: Sequence[Episode], scope: Scope, rng: Rng) -> list[Ep
         if members < 3 or episode.load in QUIET_LOADS or not stream.chance(SHARE):
             ended.append(episode)
         elif stream.chance(MID_ELECTION_CHANCE) and (faults := _during_an_election(scope, stream)):
-            ended += [episode, Episode(name=ENDING_PURPOSE, purpose=ENDING_PURPOSE, faults=faults)]
+            ended += [episode, Episode(name=PURPOSE, purpose=PURPOSE, faults=faults)]
         elif _may_skip_the_heal(episode, setting):
             ended.append(replace(episode, faults=[*episode.faults, *_ending(episode.faults, scope, stream)]))
         else:
             alone = _ending((), scope, stream)
-            ended += [episode, Episode(name=ENDING_PURPOSE, purpose=ENDING_PURPOSE, faults=alone, load=Load.SERVED)]
+            ended += [episode, Episode(name=PURPOSE, purpose=PURPOSE, faults=alone, load=Load.SERVED)]
     return ended
 
 

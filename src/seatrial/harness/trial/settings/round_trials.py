@@ -17,7 +17,7 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.faults.episodes import Scope, plan_of
-from seatrial.harness.faults.generators.endings import ENDING_PURPOSE, with_endings
+from seatrial.harness.faults.generators import endings
 from seatrial.harness.faults.generators.rounds import THRESHOLD_MAX, Distribution, draw_rounds, possible_distributions
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.faults.rounds import Rounds
@@ -114,7 +114,7 @@ class RoundSpace:
         threshold = snapshot_threshold(tunables | self.base.options) or _any_count_among(tunables, rng.child("guess"))
         scope = self._scope_of(trial)
         episode = draw_rounds(distribution, scope, threshold, rng, is_brief=is_brief)
-        return with_plan(replace(trial, faults=()), plan_of(with_endings([episode], scope, rng)))
+        return with_plan(replace(trial, faults=()), plan_of(endings.with_endings([episode], scope, rng)))
 
     @property
     def _usable_sizes(self) -> list[int]:
@@ -128,7 +128,7 @@ class RoundSpace:
 def similar_rounds(trial: Trial, kinds: Collection[str]) -> Callable[[int], Trial] | None:
     """If a trial consists of rounds, return a function that draws others by number, with its faults and settings."""
     faults = FaultPlan.from_data(trial.plan).without_endings().faults
-    if {fault.kind for fault in faults if fault.purpose != ENDING_PURPOSE} != {Rounds.name}:
+    if {fault.kind for fault in faults if fault.purpose != endings.PURPOSE} != {Rounds.name}:
         return None
     driver = systems.by_name(trial.system, trial.version, trial.options)
     base = replace(trial, faults=tuple(kinds), plan=())
